@@ -127,20 +127,20 @@ pub async fn all(store: &dyn FragmentStore) {
         .map(|drive| drive.id)
         .collect();
     let drive = *online.first().expect("the store has an online drive");
-    what_was_written_is_read(store, drive).await;
+    written_fragments_read_back(store, drive).await;
     any_run_of_blocks_can_be_read(store, drive).await;
     an_identity_is_written_once(store, drive).await;
     a_dropped_writer_leaves_nothing(store, drive).await;
     a_cancelled_commit_leaves_all_or_nothing(store, drive).await;
     wrong_use_is_refused(store, drive).await;
-    another_header_is_not_answered(store, drive).await;
-    what_was_deleted_is_gone(store, drive).await;
+    a_mismatched_header_is_refused(store, drive).await;
+    deleted_fragments_are_absent(store, drive).await;
     a_listing_is_in_order_and_complete(store, drive).await;
-    many_at_once_do_not_mix(store, drive).await;
+    concurrent_operations_do_not_mix(store, drive).await;
     many_fragments_are_read_at_once(store, drive).await;
     an_unknown_drive_is_unavailable(store).await;
     if let Some(other) = online.get(1) {
-        drives_are_apart(store, drive, *other).await;
+        drives_are_independent(store, drive, *other).await;
     }
 }
 
@@ -169,7 +169,7 @@ fn samples() -> Vec<Sample> {
         .collect()
 }
 
-async fn what_was_written_is_read(store: &dyn FragmentStore, drive: DriveId) {
+async fn written_fragments_read_back(store: &dyn FragmentStore, drive: DriveId) {
     for sample in samples() {
         let shape = format!("{} {}", sample.header.layout, sample.header.blob_len);
         sample.put(store, drive).await.expect(&shape);
@@ -366,7 +366,7 @@ async fn wrong_use_is_refused(store: &dyn FragmentStore, drive: DriveId) {
     }
 }
 
-async fn another_header_is_not_answered(store: &dyn FragmentStore, drive: DriveId) {
+async fn a_mismatched_header_is_refused(store: &dyn FragmentStore, drive: DriveId) {
     for len in [1000, 1_000_000] {
         let sample = Sample::new("4+2", len, 71);
         sample.put(store, drive).await.expect("the drive is well");
@@ -415,7 +415,7 @@ fn change_region(id: &mut FragmentId) {
     id.region = Region::parse("elsewhere").expect("it is a plain name");
 }
 
-async fn what_was_deleted_is_gone(store: &dyn FragmentStore, drive: DriveId) {
+async fn deleted_fragments_are_absent(store: &dyn FragmentStore, drive: DriveId) {
     for len in [1000, 1_000_000] {
         let sample = Sample::new("copies:2", len, 81);
         let id = &sample.header.id;
@@ -501,7 +501,7 @@ async fn a_listing_is_in_order_and_complete(store: &dyn FragmentStore, drive: Dr
     }
 }
 
-async fn many_at_once_do_not_mix(store: &dyn FragmentStore, drive: DriveId) {
+async fn concurrent_operations_do_not_mix(store: &dyn FragmentStore, drive: DriveId) {
     let samples: Vec<Sample> = (0..64)
         .map(|seed| {
             Sample::new(
@@ -517,10 +517,11 @@ async fn many_at_once_do_not_mix(store: &dyn FragmentStore, drive: DriveId) {
         .collect();
     let done = join_all(samples.iter().map(|sample| sample.put(store, drive))).await;
     assert!(done.iter().all(Result::is_ok), "{done:?}");
-    let (gone, kept) = samples.split_at(32);
+    let (deleted, kept) = samples.split_at(32);
     let (removed, read) = tokio::join!(
         join_all(
-            gone.iter()
+            deleted
+                .iter()
                 .map(|sample| store.delete(drive, &sample.header.id))
         ),
         join_all(kept.iter().map(|sample| sample.read(store, drive))),
@@ -533,7 +534,7 @@ async fn many_at_once_do_not_mix(store: &dyn FragmentStore, drive: DriveId) {
     for (sample, read) in kept.iter().zip(read) {
         assert_eq!(read.expect("it is there"), sample.whole());
     }
-    for sample in gone {
+    for sample in deleted {
         assert_matches!(
             sample.read(store, drive).await,
             Err(StoreError::NotFound { .. })
@@ -553,7 +554,7 @@ async fn an_unknown_drive_is_unavailable(store: &dyn FragmentStore) {
     assert_matches!(refused, Err(StoreError::Unavailable { drive, .. }) if drive == nowhere);
 }
 
-async fn drives_are_apart(store: &dyn FragmentStore, one: DriveId, other: DriveId) {
+async fn drives_are_independent(store: &dyn FragmentStore, one: DriveId, other: DriveId) {
     let first = Sample::new("copies:2", 1000, 95);
     let second = Sample::of(first.header.id.blob, "copies:2", 1000, 96);
     first.put(store, one).await.expect("the drive is well");

@@ -54,7 +54,7 @@ use crate::staged::Tree;
 use crate::store::{DriveConfig, StoreConfig};
 use handles::Handles;
 use health::Health;
-pub(crate) use health::is_the_disks_fault;
+pub(crate) use health::is_disk_fault;
 use index::{Index, Packed, Slot};
 use lanes::{Lanes, on_shared_thread, on_thread};
 use log::Log;
@@ -68,7 +68,7 @@ pub(crate) const FRAGMENTS: &str = "fragments";
 pub(crate) const SEGMENTS: &str = "segments";
 
 /// Minimum delay before a failed drive scan is retried. A scan may take minutes.
-const SCAN_AGAIN: Duration = Duration::from_secs(60);
+const RESCAN_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of blocks in a fragment. Their checksums (32 MiB) are in memory during the write.
 const MAX_BLOCKS: u64 = 4 << 20;
 /// Maximum length of one read in bytes, equal to four blocks of the largest size. Each concurrent
@@ -118,7 +118,7 @@ impl Core {
     /// Like `fail`, for a failed index read. If the disk is at fault, the next refresh rebuilds the
     /// index.
     fn fail_index(&self, failure: Failure) -> StoreError {
-        if !is_the_disks_fault(&failure) {
+        if !is_disk_fault(&failure) {
             return self.fail(failure);
         }
         if let Err(unavailable) = self.check_in_place() {
@@ -167,7 +167,7 @@ impl Core {
         };
         // SMB's locks are mandatory, so there the drive's own lock denies the read (flock(2)).
         if let Err(failure) = identity::probe(&*self.tree.volume, cache)
-            && is_the_disks_fault(&failure)
+            && is_disk_fault(&failure)
             && failure.kind() != io::ErrorKind::PermissionDenied
         {
             self.counters.read_errors.one();
@@ -193,7 +193,7 @@ impl Core {
     }
 
     /// See [`Core::enter`].
-    pub(crate) fn enter_here(&self) -> Result<impl Drop + use<'_>, StoreError> {
+    pub(crate) fn enter_guard(&self) -> Result<impl Drop + use<'_>, StoreError> {
         self.enter()
     }
 
@@ -203,12 +203,12 @@ impl Core {
     }
 
     /// Returns whether a disk call has been outstanding for a second or more.
-    pub(crate) fn is_waited_for(&self) -> bool {
+    pub(crate) fn has_slow_call(&self) -> bool {
         !self.health.calls().oldest().is_zero()
     }
 
     /// Records `failure` in the drive's health.
-    pub(crate) fn note_failure(&self, failure: &Failure) {
+    pub(crate) fn record_failure(&self, failure: &Failure) {
         self.health.note(failure, &self.counters);
     }
 
@@ -221,7 +221,7 @@ impl Core {
     }
 
     /// Rejects a write of `len` bytes if it would use the reserved space.
-    fn check_room(&self, len: u64) -> Result<(), StoreError> {
+    fn check_space(&self, len: u64) -> Result<(), StoreError> {
         let len = len.next_multiple_of(PAGE as u64) + OVERHEAD_BYTES;
         let needed = self.config.reserve_bytes.saturating_add(len);
         // Count two inodes: one for the fragment's file and one for a directory that it may need.
@@ -251,7 +251,7 @@ impl Core {
 
     /// Returns whether `len` optional bytes would fit without using the reserve, by the last
     /// estimate.
-    pub(crate) fn has_spare_room(&self, len: u64) -> bool {
+    pub(crate) fn has_spare_space(&self, len: u64) -> bool {
         self.free_bytes.load(Ordering::Relaxed) >= self.config.reserve_bytes.saturating_add(2 * len)
     }
 
@@ -296,21 +296,26 @@ impl Core {
         }
     }
 
-    fn corrupt(&self, id: &FragmentId, what: impl ToString) -> StoreError {
-        self.corrupt_as(id, what.to_string(), None)
+    fn corrupt(&self, id: &FragmentId, subject: impl ToString) -> StoreError {
+        self.corrupt_as(id, subject.to_string(), None)
     }
 
     /// Returns the corruption error for a stored header that has another id, layout or length than
-    /// expected. `what` is "file" or "record".
-    fn another(&self, id: &FragmentId, what: &str, found: &FragmentHeader) -> StoreError {
+    /// expected. `subject` is "file" or "record".
+    fn header_mismatch(
+        &self,
+        id: &FragmentId,
+        subject: &str,
+        found: &FragmentHeader,
+    ) -> StoreError {
         let other = (found.id != *id).then(|| Box::new(found.id.clone()));
-        let how = match other {
+        let detail = match other {
             Some(_) => "",
             None => " with another layout or length",
         };
         self.corrupt_as(
             id,
-            format!("the {what} is fragment {}{how}", found.id),
+            format!("the {subject} is fragment {}{detail}", found.id),
             other,
         )
     }
@@ -318,16 +323,16 @@ impl Core {
     fn corrupt_as(
         &self,
         id: &FragmentId,
-        what: String,
+        subject: String,
         found: Option<Box<FragmentId>>,
     ) -> StoreError {
         self.counters.bad_headers.one();
-        self.health.note_damage(id);
-        tracing::debug!(drive = %self.id, fragment = %id, what, "fragment is corrupt");
+        self.health.record_damage(id);
+        tracing::debug!(drive = %self.id, fragment = %id, what = subject, "fragment is corrupt");
         StoreError::Corrupt {
             drive: self.id,
             id: id.clone(),
-            what,
+            what: subject,
             found,
         }
     }
@@ -341,7 +346,7 @@ struct Running {
 
 /// A drive's path and the disk through which it is accessed.
 #[derive(Clone)]
-struct Place {
+struct DriveLocation {
     path: PathBuf,
     disk: Arc<dyn Disk>,
 }
@@ -352,7 +357,7 @@ pub(crate) struct LocalDrive {
     config: DriveConfig,
     store: StoreConfig,
     /// The current location. `config` keeps the location at which the drive was first opened.
-    place: RwLock<Place>,
+    location: RwLock<DriveLocation>,
     is_draining: AtomicBool,
     is_closed: AtomicBool,
     health: Arc<Health>,
@@ -380,7 +385,7 @@ impl LocalDrive {
         Self {
             cluster,
             health: Arc::new(Health::new(config.id)),
-            place: RwLock::new(Place {
+            location: RwLock::new(DriveLocation {
                 path: config.path.clone(),
                 disk,
             }),
@@ -399,13 +404,13 @@ impl LocalDrive {
         }
     }
 
-    fn at(&self) -> Place {
-        self.place.read().clone()
+    fn location(&self) -> DriveLocation {
+        self.location.read().clone()
     }
 
     /// Returns the drive's current path, for display.
     pub(crate) fn path(&self) -> PathBuf {
-        self.at().path
+        self.location().path
     }
 
     /// Changes the drive's location, unless it is open at the current one. Returns whether it
@@ -414,7 +419,7 @@ impl LocalDrive {
         if self.running().is_some() && !self.health.is_absent() {
             return false;
         }
-        *self.place.write() = Place { path, disk };
+        *self.location.write() = DriveLocation { path, disk };
         true
     }
 
@@ -479,7 +484,7 @@ impl LocalDrive {
             return;
         }
         let disk = WatchedDisk {
-            disk: self.at().disk,
+            disk: self.location().disk,
             calls: Arc::clone(self.health.calls()),
             handles: Arc::default(),
         };
@@ -490,7 +495,7 @@ impl LocalDrive {
                 self.set_running(Some(Arc::new(running)));
             }
             Err(absent) => {
-                *not_before = absent.scanned.then(|| Instant::now() + SCAN_AGAIN);
+                *not_before = absent.scanned.then(|| Instant::now() + RESCAN_DELAY);
                 self.health.set_absent(absent.state, absent.reason);
             }
         }
@@ -499,7 +504,7 @@ impl LocalDrive {
     fn refresh_space(&self, core: &Core) {
         let space = core.measure();
         *self.space.lock() = space;
-        self.health.note_space(space, self.store.reserve_bytes);
+        self.health.record_space(space, self.store.reserve_bytes);
     }
 
     fn condition(&self) -> (DriveState, String, VolumeSpace) {
@@ -515,8 +520,8 @@ impl LocalDrive {
     /// Returns whether [`LocalDrive::describe`] would still return `known`.
     pub(crate) fn is_described_by(&self, known: &Drive) -> bool {
         let (state, reason, space) = self.condition();
-        let place = self.place.read();
-        place.path.to_string_lossy() == known.path
+        let location = self.location.read();
+        location.path.to_string_lossy() == known.path
             && (self.config.id, state, &reason) == (known.id, known.state, &known.reason)
             && (space.capacity_bytes, space.free_bytes) == (known.capacity_bytes, known.free_bytes)
     }
@@ -531,7 +536,7 @@ impl LocalDrive {
             class: DriveClass::DEFAULT,
             state,
             reason,
-            path: self.at().path.display().to_string(),
+            path: self.location().path.display().to_string(),
             capacity_bytes: space.capacity_bytes,
             free_bytes: space.free_bytes,
             reserve_bytes: self.store.reserve_bytes,
@@ -544,8 +549,8 @@ impl LocalDrive {
     }
 
     /// Returns whether a disk call has exceeded its timeout.
-    pub(crate) fn is_silent(&self) -> bool {
-        self.health.calls().is_silent()
+    pub(crate) fn is_unresponsive(&self) -> bool {
+        self.health.calls().is_unresponsive()
     }
 
     pub(crate) fn stats(&self) -> DriveStats {
@@ -574,7 +579,7 @@ impl LocalDrive {
     }
 
     /// Returns the open drive for writing files that may use the reserve.
-    pub(crate) fn core_to_keep(&self) -> Result<Arc<Core>, StoreError> {
+    pub(crate) fn core_to_write(&self) -> Result<Arc<Core>, StoreError> {
         Ok(Arc::clone(&self.open_for(Health::check_deletable)?.core))
     }
 
@@ -650,7 +655,7 @@ impl LocalDrive {
                     small::read(core, header, packed, first, count, core.allowed(cache))?
                 }
             };
-            core.health.note_good_read();
+            core.health.record_good_read();
             Ok(ReadBlocks { blocks })
         };
         self.run_read(header, first, count, cache, read).await
@@ -724,12 +729,12 @@ impl LocalDrive {
             None => Ok(Deleted::Absent),
             Some(Slot::Packed(_)) => small::delete(&core, log, id).await,
             Some(Slot::File) => {
-                let (change, noted) = small::begin_file_change(&core, &log, id).await;
+                let (change, logged) = small::begin_file_change(&core, &log, id).await;
                 // On a full drive, delete even if the intent record could not be logged, because
                 // only a delete frees space. After a crash the index may then list the file until
                 // it is next read.
                 if !self.health.is_full() {
-                    noted?;
+                    logged?;
                 }
                 let id = id.clone();
                 on_thread(&self.health, &self.lanes.writes, move || {
@@ -778,7 +783,7 @@ impl Drop for LocalDrive {
         let named = std::thread::Builder::new().name("close-drive".to_owned());
         if named.spawn(close).is_err() {
             core.retire();
-        } else if !core.health.calls().is_silent() {
+        } else if !core.health.calls().is_unresponsive() {
             drop(core);
             let _in_time = closed.recv_timeout(outstanding::LIMIT);
         }

@@ -104,7 +104,7 @@ impl DriveFileStore {
 
     /// Durably renames a file. Fails if the new name exists.
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let core = self.drive.core_to_write().map_err(unavailable)?;
         let (from, to) = (path(self.folder, from)?, path(self.folder, to)?);
         let _here = core.enter_io()?;
         let renamed = core.tree().volume.rename_no_replace(&from, &to);
@@ -122,7 +122,7 @@ impl FileStore for DriveFileStore {
 
     /// A full drive still accepts these files.
     fn is_writable(&self) -> bool {
-        self.drive.core_to_keep().is_ok()
+        self.drive.core_to_write().is_ok()
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -149,7 +149,7 @@ impl FileStore for DriveFileStore {
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
-        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let core = self.drive.core_to_write().map_err(unavailable)?;
         let staged = {
             let _here = core.enter_io()?;
             Staged::create(core.tree(), self.folder.name())
@@ -165,7 +165,7 @@ impl FileStore for DriveFileStore {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let core = self.drive.core_to_write().map_err(unavailable)?;
         path(self.folder, name)?;
         let _here = core.enter_io()?;
         let removed = core.tree().remove(self.folder.name(), name);
@@ -377,7 +377,7 @@ impl Drop for NewFile {
         // async worker threads.
         let state = std::mem::replace(&mut self.state, State::Broken);
         let may_hang = match state {
-            State::Staged(_) => self.core.is_waited_for(),
+            State::Staged(_) => self.core.has_slow_call(),
             State::Published(..) => true,
             State::Broken => false,
         };
@@ -429,11 +429,11 @@ fn unavailable(error: StoreError) -> io::Error {
 /// Helpers that give the file store `io::Error` results.
 impl Core {
     fn fail_io(&self, failure: Failure) -> io::Error {
-        self.note_failure(&failure);
+        self.record_failure(&failure);
         plain(failure)
     }
 
     fn enter_io(&self) -> io::Result<impl Drop + use<'_>> {
-        self.enter_here().map_err(unavailable)
+        self.enter_guard().map_err(unavailable)
     }
 }

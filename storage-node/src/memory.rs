@@ -557,8 +557,8 @@ impl FragmentStore for MemoryStore {
 
     /// An unresponsive drive simulates an offline node.
     fn is_on_offline_node(&self, drive: DriveId) -> bool {
-        let is_silent = |it: &Drive| it.id == drive && it.state == DriveState::NotResponding;
-        self.drives().iter().any(is_silent)
+        let is_unresponsive = |it: &Drive| it.id == drive && it.state == DriveState::NotResponding;
+        self.drives().iter().any(is_unresponsive)
     }
 
     fn region_count(&self) -> usize {

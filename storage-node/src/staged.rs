@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::counters::Counters;
 use crate::disk::{Cache, DiskFile, Volume};
-use crate::drive::is_the_disks_fault;
+use crate::drive::is_disk_fault;
 use crate::failure::{Context, Failure, Op};
 
 /// The folder in which files are written before they are published.
@@ -248,7 +248,7 @@ impl Staged {
         }
         self.published = true;
         if let Err(failure) = self.tree.sync_folder(folder) {
-            if !is_the_disks_fault(&failure) {
+            if !is_disk_fault(&failure) {
                 // The sync never reached the disk. Remove the file, so that a retry can use its
                 // name.
                 let _ = self.tree.volume.unlink(&target);

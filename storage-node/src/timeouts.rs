@@ -27,7 +27,7 @@ fn silent() -> MutexGuard<'static, BTreeMap<String, usize>> {
 }
 
 /// Returns whether an access to `place` has timed out and is still blocked.
-pub(crate) fn is_silent(place: &str) -> bool {
+pub(crate) fn is_unresponsive(place: &str) -> bool {
     silent().contains_key(place)
 }
 
@@ -49,7 +49,7 @@ fn within<T: Send + 'static>(
     look: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     let no_answer = || io::Error::new(io::ErrorKind::TimedOut, "its disk is not responding");
-    if is_silent(place) {
+    if is_unresponsive(place) {
         return Err(no_answer());
     }
     let (done, answer) = mpsc::sync_channel(1);
@@ -104,12 +104,12 @@ mod tests {
         let (answer, asked) = mpsc::channel::<()>();
         let hanging = within("there", Duration::from_millis(1), move || asked.recv());
         assert_eq!(hanging.unwrap_err().kind(), io::ErrorKind::TimedOut);
-        assert!(is_silent("there"));
+        assert!(is_unresponsive("there"));
         let again: io::Result<()> = within_limit("there", || panic!("asked while it hangs"));
         assert_eq!(again.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert_eq!(within_limit("elsewhere", || 7).unwrap(), 7);
         answer.send(()).unwrap();
-        while is_silent("there") {
+        while is_unresponsive("there") {
             std::thread::yield_now();
         }
         assert_eq!(within_limit("there", || 7).unwrap(), 7);

@@ -47,7 +47,7 @@ impl ZeroFill {
             || tail - appended.start > MAX_APPEND_BYTES
             || len == 0
             || !core.is_hard_disk()
-            || !core.has_spare_room(len)
+            || !core.has_spare_space(len)
         {
             return Ok(());
         }

@@ -51,7 +51,8 @@ use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
     Assessment, BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL,
-    SLOW_WRITE, TakeFolders, WAITED, describe, described, fragment_path, fragments_path, io_error,
+    SLOW_WRITE, TakeFolders, WAITED, describe, fragment_path, fragments_path, io_error,
+    parse_header,
 };
 use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
@@ -190,8 +191,8 @@ impl RemoteStore {
         let mut links = self.shared.links.write();
         let before = std::mem::take(&mut *links);
         for node in &members.nodes {
-            let kept = before.get(&node.name).filter(|link| link.is_to(node));
-            let link = kept
+            let existing = before.get(&node.name).filter(|link| link.is_to(node));
+            let link = existing
                 .cloned()
                 .unwrap_or_else(|| Arc::new(Link::new(node, &self.shared.peers)));
             links.insert(node.name.clone(), link);
@@ -224,15 +225,15 @@ impl RemoteStore {
     /// not older than the last call of [`set_members`](Self::set_members).
     #[boxed]
     pub async fn look_at_new_members(&self) {
-        let seen = Arc::clone(&self.shared.seen.read());
+        let states = Arc::clone(&self.shared.seen.read());
         let members = Arc::clone(&self.shared.members.read());
-        if !seen.members.are_the_same(&members) {
+        if !states.members.are_the_same(&members) {
             self.look_again().await;
         }
     }
 
     async fn ask_all(&self) {
-        let (asked, links) = {
+        let (request, links) = {
             let links = self.shared.links.read();
             let members = Arc::clone(&self.shared.members.read());
             (members, links.values().cloned().collect::<Vec<_>>())
@@ -240,7 +241,7 @@ impl RemoteStore {
         join_all(links.iter().map(|link| link.look())).await;
         let members = Arc::clone(&self.shared.members.read());
         *self.shared.seen.write() = Arc::new(Seen {
-            members: asked,
+            members: request,
             ..Seen::of(&members, &links, &self.shared.zones)
         });
         for link in links.into_iter().filter(|link| link.has_answered()) {
@@ -320,9 +321,9 @@ impl RemoteStore {
         cluster: ClusterId,
         folders: Vec<String>,
     ) -> Result<Vec<Drive>, Unreached> {
-        let asked = TakeFolders { cluster, folders };
+        let request = TakeFolders { cluster, folders };
         Link::new(node, &self.shared.peers)
-            .tell("drives", &asked)
+            .tell("drives", &request)
             .await
     }
 
@@ -338,7 +339,7 @@ impl RemoteStore {
             .filter(|(_, link)| link.view().is_ok_and(|node| self.shows(&node.region)))
             .map(|(name, link)| (name.clone(), Arc::clone(link)))
             .collect();
-        let asked = links.into_iter().map(async |(name, link)| {
+        let request = links.into_iter().map(async |(name, link)| {
             // A node that does not respond must not delay the others. It is queried again in the
             // next round.
             let found = timeout(FINDINGS_DEADLINE, link.read_json("findings")).await;
@@ -347,7 +348,7 @@ impl RemoteStore {
                 found.map_or_else(|_| Vec::new(), Result::unwrap_or_default),
             )
         });
-        let mut found: Vec<(String, Vec<BadFragment>)> = join_all(asked).await;
+        let mut found: Vec<(String, Vec<BadFragment>)> = join_all(request).await;
         found.retain(|(_, bad)| !bad.is_empty());
         found
     }
@@ -382,13 +383,13 @@ impl RemoteStore {
     }
 
     fn link(&self, drive: DriveId) -> Result<Arc<Link>, StoreError> {
-        self.place(drive).map(|place| place.link)
+        self.place(drive).map(|route| route.link)
     }
 
     fn place(&self, drive: DriveId) -> Result<Place, StoreError> {
-        let seen = Arc::clone(&self.shared.seen.read());
-        seen.places.get(&drive).cloned().ok_or_else(|| {
-            let known = seen.drives.iter().find(|it| it.id == drive);
+        let states = Arc::clone(&self.shared.seen.read());
+        states.places.get(&drive).cloned().ok_or_else(|| {
+            let known = states.drives.iter().find(|it| it.id == drive);
             StoreError::Unavailable {
                 drive,
                 state: known.map_or(DriveState::Missing, |it| it.state),
@@ -420,12 +421,12 @@ impl FragmentStore for RemoteStore {
         if header.is_empty() {
             return Err(StoreError::Contract("can't store an empty fragment"));
         }
-        let place = self.place(drive)?;
+        let route = self.place(drive)?;
         if let Some(store) = self
-            .own_store(&place.link, Method::PUT, drive, &header.id)
+            .own_store(&route.link, Method::PUT, drive, &header.id)
             .await?
         {
-            let (writer, zone) = (store.create(drive, header).await?, place.zone);
+            let (writer, zone) = (store.create(drive, header).await?, route.zone);
             return Ok(Box::new(CountedWriter { writer, zone }));
         }
         let mut headers = HeaderMap::new();
@@ -433,7 +434,7 @@ impl FragmentStore for RemoteStore {
         if self.writes_slowly {
             headers.insert(SLOW_WRITE, 1.into());
         }
-        Ok(writer::create(place, drive, header, headers))
+        Ok(writer::create(route, drive, header, headers))
     }
 
     async fn read(
@@ -476,9 +477,9 @@ impl FragmentStore for RemoteStore {
         let path = fragment_path(drive, &header.id);
         let path = format!("{path}?first={first}&count=0&prefetch={count}");
         let describe = |headers: &mut HeaderMap| describe(header, headers);
-        let asked = link.ask(Method::GET, &path, describe, Sent::nothing());
-        let answer = answered(asked.await, drive, &header.id)?;
-        Ok(match answer.headers().contains_key(WAITED) {
+        let request = link.ask(Method::GET, &path, describe, Sent::nothing());
+        let response = answered(request.await, drive, &header.id)?;
+        Ok(match response.headers().contains_key(WAITED) {
             true => Prefetched::AfterWaiting,
             false => Prefetched::AtOnce,
         })
@@ -494,14 +495,14 @@ impl FragmentStore for RemoteStore {
         let path = fragment_path(drive, &header.id);
         let path = format!("{path}?first={first}&count={count}&verify=");
         let link = self.link(drive)?;
-        let asked = link.ask(
+        let request = link.ask(
             Method::GET,
             &path,
             |it| describe(header, it),
             Sent::nothing(),
         );
-        let answer = answered(asked.await, drive, &header.id)?;
-        Ok(answer.headers().get(BAD_BLOCKS).map(|bad| {
+        let response = answered(request.await, drive, &header.id)?;
+        Ok(response.headers().get(BAD_BLOCKS).map(|bad| {
             let position = bad.to_str().unwrap_or_default().split(',').next();
             first.saturating_add(position.and_then(|it| it.parse().ok()).unwrap_or(0))
         }))
@@ -516,16 +517,16 @@ impl FragmentStore for RemoteStore {
         let sent = serde_json::to_vec(&wanted).expect("texts and numbers are JSON");
         let path = format!("/v{PROTOCOL}/drives/{drive}/reads");
         let Place { link, zone } = self.place(drive)?;
-        let asked = link.ask(Method::POST, &path, |_| {}, Sent::Whole(sent.into()));
-        let answer = match asked.await {
-            Ok(answer) => answer,
+        let request = link.ask(Method::POST, &path, |_| {}, Sent::Whole(sent.into()));
+        let response = match request.await {
+            Ok(response) => response,
             Err(RequestError::Failed(failure)) => {
                 return Err(io_error(drive, format!("{failure:?}")));
             }
             Err(RequestError::Unreached(error)) => return Err(io_error(drive, error)),
         };
         let lens = headers.iter().map(|header| header.block_len(0));
-        let blocks = take_blocks(answer, 0, lens.collect(), drive).await?;
+        let blocks = take_blocks(response, 0, lens.collect(), drive).await?;
         for block in blocks.iter().flatten() {
             zone.count_read(block.len());
         }
@@ -535,25 +536,25 @@ impl FragmentStore for RemoteStore {
     async fn stat(&self, drive: DriveId, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
         let path = format!("{}?stat=", fragment_path(drive, id));
         let link = self.link(drive)?;
-        let asked = link.ask(Method::GET, &path, |_| {}, Sent::nothing());
-        let answer = answered(asked.await, drive, id)?;
-        let described = described(id.clone(), answer.headers());
+        let request = link.ask(Method::GET, &path, |_| {}, Sent::nothing());
+        let response = answered(request.await, drive, id)?;
+        let described = described(id.clone(), response.headers());
         described.map_err(|failure| failure.into_store_error(drive, id))
     }
 
     async fn delete(&self, drive: DriveId, id: &FragmentId) -> Result<Deleted, StoreError> {
         let path = fragment_path(drive, id);
         let link = self.link(drive)?;
-        let mut dated = HeaderMap::new();
-        let dating = link.date(&mut dated).await;
-        dating.map_err(|error| RequestError::Unreached(error).into_store_error(drive, id))?;
+        let mut time_headers = HeaderMap::new();
+        let result = link.date(&mut time_headers).await;
+        result.map_err(|error| RequestError::Unreached(error).into_store_error(drive, id))?;
         let describe = |headers: &mut HeaderMap| {
-            headers.extend(dated);
+            headers.extend(time_headers);
             name_generation(self.generation, headers);
         };
-        let asked = link.ask(Method::DELETE, &path, describe, Sent::nothing());
-        let answer = answered(asked.await, drive, id)?;
-        let deleted = answer.headers().get(DELETED);
+        let request = link.ask(Method::DELETE, &path, describe, Sent::nothing());
+        let response = answered(request.await, drive, id)?;
+        let deleted = response.headers().get(DELETED);
         match deleted.map(http::HeaderValue::as_bytes) {
             Some(b"removed") => Ok(Deleted::Removed),
             Some(b"absent") => Ok(Deleted::Absent),
@@ -620,11 +621,11 @@ impl FragmentStore for RemoteStore {
 
     fn may_be_lost(&self, drive: DriveId) -> bool {
         let members = Arc::clone(&self.shared.members.read());
-        let seen = Arc::clone(&self.shared.seen.read());
-        let node = seen.drives.iter().find(|it| it.id == drive);
+        let states = Arc::clone(&self.shared.seen.read());
+        let node = states.drives.iter().find(|it| it.id == drive);
         node.is_none_or(|drive| {
             // If a responding node reports a hung disk, that report is trusted.
-            let is_cut_off = seen.on_offline_nodes.contains(&drive.id);
+            let is_cut_off = states.on_offline_nodes.contains(&drive.id);
             !(is_cut_off && members.reached_by_others.contains(&drive.node))
         })
     }
@@ -634,8 +635,8 @@ impl FragmentStore for RemoteStore {
     }
 
     fn is_near(&self, drive: DriveId) -> bool {
-        let seen = self.shared.seen.read();
-        seen.places.get(&drive).is_some_and(|it| it.zone.is_near)
+        let states = self.shared.seen.read();
+        states.places.get(&drive).is_some_and(|it| it.zone.is_near)
     }
 
     fn region_count(&self) -> usize {
@@ -643,8 +644,11 @@ impl FragmentStore for RemoteStore {
     }
 
     fn round_trip(&self, region: &Region) -> Option<Duration> {
-        let seen = self.shared.seen.read();
-        seen.regions.get(region)?.filter(|_| seen.regions.len() > 1)
+        let states = self.shared.seen.read();
+        states
+            .regions
+            .get(region)?
+            .filter(|_| states.regions.len() > 1)
     }
 
     fn round_trip_to(&self, drive: DriveId) -> Option<RoundTrip> {
@@ -669,10 +673,10 @@ impl FragmentStore for RemoteStore {
     }
 
     async fn look_again(&self) {
-        let asked = Instant::now();
+        let request = Instant::now();
         let mut began = self.shared.looked.lock().await;
         // Concurrent callers that waited here share the result of one poll.
-        if began.is_none_or(|began| began < asked) {
+        if began.is_none_or(|began| began < request) {
             *began = Some(Instant::now());
             self.ask_all().await;
         }
@@ -687,11 +691,11 @@ fn name_generation(generation: Option<u64>, headers: &mut HeaderMap) {
 
 /// Converts the error of a request for a fragment into a store error.
 fn answered<T>(
-    answer: Result<T, RequestError>,
+    response: Result<T, RequestError>,
     drive: DriveId,
     id: &FragmentId,
 ) -> Result<T, StoreError> {
-    answer.map_err(|error| error.into_store_error(drive, id))
+    response.map_err(|error| error.into_store_error(drive, id))
 }
 
 /// Why a request to a node failed.

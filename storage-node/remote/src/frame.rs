@@ -37,14 +37,14 @@ pub(crate) enum FrameError {
     #[error("the body was interrupted: {0}")]
     Broken(String),
     #[error("block {0} was corrupted in transit")]
-    Changed(u64),
+    Corrupted(u64),
 }
 
 /// Reads blocks from a body.
 pub(crate) struct Frames<B> {
     body: B,
     /// Bytes that were received but not yet consumed.
-    held: Bytes,
+    buffered: Bytes,
 }
 
 impl<B> Frames<B>
@@ -55,7 +55,7 @@ where
     pub(crate) const fn new(body: B) -> Self {
         Self {
             body,
-            held: Bytes::new(),
+            buffered: Bytes::new(),
         }
     }
 
@@ -64,7 +64,7 @@ where
         let expected = self.take(CHECKSUM_LEN).await?;
         let block = self.take(len).await?;
         if checksum(number, &block) != expected {
-            return Err(FrameError::Changed(number));
+            return Err(FrameError::Corrupted(number));
         }
         Ok(block)
     }
@@ -74,19 +74,19 @@ where
     pub(crate) async fn take(&mut self, len: usize) -> Result<Bytes, FrameError> {
         let (mut taken, mut filled) = (Buffer::new(len), 0);
         while filled < len {
-            if self.held.is_empty() {
+            if self.buffered.is_empty() {
                 // Even an empty slice would keep the connection's buffer alive.
-                self.held = Bytes::new();
-                self.held = self.more().await?;
+                self.buffered = Bytes::new();
+                self.buffered = self.next_data().await?;
             }
-            let part = self.held.len().min(len - filled);
-            self.held.copy_to_slice(&mut taken[filled..][..part]);
+            let part = self.buffered.len().min(len - filled);
+            self.buffered.copy_to_slice(&mut taken[filled..][..part]);
             filled += part;
         }
         Ok(taken.freeze())
     }
 
-    async fn more(&mut self) -> Result<Bytes, FrameError> {
+    async fn next_data(&mut self) -> Result<Bytes, FrameError> {
         loop {
             match self.body.frame().await {
                 None => return Err(FrameError::Short),
@@ -159,7 +159,7 @@ mod tests {
         let changed = Frames::new(in_pieces(&sent, 50_000))
             .block(7, block.len())
             .await;
-        assert_eq!(changed, Err(FrameError::Changed(7)));
+        assert_eq!(changed, Err(FrameError::Corrupted(7)));
     }
 
     #[tokio::test]
@@ -167,12 +167,12 @@ mod tests {
         let mut sent = checksum(4, &"block".into()).to_vec();
         sent.extend_from_slice(b"block");
         let moved = Frames::new(in_pieces(&sent, 64)).block(5, 5).await;
-        assert_eq!(moved, Err(FrameError::Changed(5)));
+        assert_eq!(moved, Err(FrameError::Corrupted(5)));
         for at in 0..sent.len() {
             let mut changed = sent.clone();
             changed[at] ^= 1;
             let taken = Frames::new(in_pieces(&changed, 64)).block(4, 5).await;
-            assert_eq!(taken, Err(FrameError::Changed(4)), "byte {at}");
+            assert_eq!(taken, Err(FrameError::Corrupted(4)), "byte {at}");
         }
     }
 }

@@ -281,7 +281,7 @@ pub(crate) const MAX_MANIFEST_BYTES: usize = holdfast_storage_node::AsyncFileSto
 pub(crate) const NAMES_PER_PAGE: usize = 50_000;
 
 /// The path of a drive's backup manifests, or of one manifest.
-pub(crate) fn slips_path(drive: DriveId, name: &str) -> String {
+pub(crate) fn manifests_path(drive: DriveId, name: &str) -> String {
     match name {
         "" => format!("/v{PROTOCOL}/drives/{drive}/slips"),
         name => format!("/v{PROTOCOL}/drives/{drive}/slips/{name}"),
@@ -290,7 +290,7 @@ pub(crate) fn slips_path(drive: DriveId, name: &str) -> String {
 
 /// Whether this is a valid manifest name: `backup-` and an id. This keeps requests from naming any
 /// other file.
-pub(crate) fn is_slip(name: &str) -> bool {
+pub(crate) fn is_manifest_name(name: &str) -> bool {
     let id = name.strip_prefix("backup-");
     id.is_some_and(|id| {
         id.len() == 32 && id.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
@@ -298,7 +298,7 @@ pub(crate) fn is_slip(name: &str) -> bool {
 }
 
 /// Verifies a manifest received over the network, and returns it without its checksum.
-pub(crate) fn open_slip(mut body: Bytes) -> Result<Bytes, &'static str> {
+pub(crate) fn verify_manifest(mut body: Bytes) -> Result<Bytes, &'static str> {
     if body.len() < CHECKSUM_LEN {
         return Err("the backup manifest is truncated");
     }
@@ -317,14 +317,14 @@ pub(crate) fn describe(header: &FragmentHeader, headers: &mut HeaderMap) {
 }
 
 /// Parses the header of fragment `id` from `headers`.
-pub(crate) fn described(id: FragmentId, headers: &HeaderMap) -> Result<FragmentHeader, Failure> {
+pub(crate) fn parse_header(id: FragmentId, headers: &HeaderMap) -> Result<FragmentHeader, Failure> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let layout = text(LAYOUT).and_then(|text| text.parse().ok());
     let blob_len = text(BLOB_LEN).and_then(|text| text.parse().ok());
-    let wrong = |name| Failure::invalid(format!("the header {name} is missing or invalid"));
+    let invalid = |name| Failure::invalid(format!("the header {name} is missing or invalid"));
     Ok(FragmentHeader {
         id,
-        layout: layout.ok_or_else(|| wrong(LAYOUT))?,
-        blob_len: blob_len.ok_or_else(|| wrong(BLOB_LEN))?,
+        layout: layout.ok_or_else(|| invalid(LAYOUT))?,
+        blob_len: blob_len.ok_or_else(|| invalid(BLOB_LEN))?,
     })
 }

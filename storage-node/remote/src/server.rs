@@ -96,8 +96,8 @@ impl NodeApi {
     }
 
     fn health(&self, query: Option<&str>) -> Response<Answer> {
-        let asks_whole = query.is_some_and(|it| it.trim_end_matches('=') == "whole");
-        if !asks_whole || self.node.readiness.probe() {
+        let asks_intact = query.is_some_and(|it| it.trim_end_matches('=') == "whole");
+        if !asks_intact || self.node.readiness.probe() {
             return Response::new(Answer::text("ok\n"));
         }
         let text = "not intact, or not assessed by a worker yet: see this node's log\n";
@@ -137,26 +137,28 @@ impl NodeApi {
             (&Method::GET, ["drives", drive, "mark"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                Ok(Answer::json(&self.marks.read(&store, drive).await?))
+                Ok(Answer::json(&self.marks.read_json(&store, drive).await?))
             }
             (&Method::POST, ["drives", drive, "mark"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                self.marks.advance(&store, drive, read(body).await?).await?;
+                self.marks
+                    .advance(&store, drive, read_json(body).await?)
+                    .await?;
                 Ok(Answer::json(&()))
             }
             (&Method::POST, ["marks", "read"]) => {
-                let (store, drives) = (self.node.opened_store()?, read(body).await?);
+                let (store, drives) = (self.node.opened_store()?, read_json(body).await?);
                 Ok(Answer::json(&self.marks.read_all(&store, drives).await))
             }
             (&Method::POST, ["marks", "advance"]) => {
-                let (store, changes) = (self.node.opened_store()?, read(body).await?);
+                let (store, changes) = (self.node.opened_store()?, read_json(body).await?);
                 Ok(Answer::json(&self.marks.advance_all(&store, changes).await))
             }
             (&Method::POST, ["drives", drive, "reads"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                fragments::read_many(&*store, drive, read(body).await?).await
+                fragments::read_many(&*store, drive, read_json(body).await?).await
             }
             (&Method::POST, ["drives", drive, "file-checks", check]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
@@ -170,12 +172,12 @@ impl NodeApi {
                 Ok(response)
             }
             (&Method::POST, ["spool"]) => {
-                self.node.spool.renew(&read(body).await?);
+                self.node.spool.renew(&read_json(body).await?);
                 Ok(Answer::json(&()))
             }
             (&Method::POST, ["spool", blob]) => {
                 let blob = blob.parse().map_err(Failure::invalid)?;
-                self.node.spool.look_up(blob, read(body).await?).await
+                self.node.spool.look_up(blob, read_json(body).await?).await
             }
             (&Method::PUT, ["spool", blob]) => {
                 let blob = blob.parse().map_err(Failure::invalid)?;
@@ -184,7 +186,7 @@ impl NodeApi {
             (&Method::POST, ["assessment"]) => {
                 self.node
                     .readiness
-                    .record(read(body).await?, self.session());
+                    .record(read_json(body).await?, self.session());
                 Ok(Answer::json(&()))
             }
             (&Method::GET, ["node"]) => {
@@ -198,18 +200,18 @@ impl NodeApi {
             }
             (&Method::GET, ["certificate"]) => Ok(Answer::json(&self.peers.certificate_chain())),
             (&Method::POST, ["certificate"]) => {
-                let chain: String = read(body).await?;
+                let chain: String = read_json(body).await?;
                 let accepted = self.peers.accept_renewal(&chain);
                 accepted.map_err(Failure::invalid)?;
                 Ok(Answer::json(&()))
             }
             (&Method::POST, ["drives"]) => {
-                let TakeFolders { cluster, folders } = read(body).await?;
+                let TakeFolders { cluster, folders } = read_json(body).await?;
                 let drives = self.node.take_folders(cluster, folders).await;
                 Ok(Answer::json(&drives.map_err(Failure::invalid)?))
             }
             (&Method::POST, ["scrub"]) => {
-                read::<()>(body).await?;
+                read_json::<()>(body).await?;
                 if let Some(store) = self.node.store() {
                     store.request_scrub();
                 }
@@ -220,7 +222,7 @@ impl NodeApi {
             }
             (&Method::GET, ["findings"]) => Ok(Answer::json(&self.node.findings.all())),
             (&Method::POST, ["findings", "noted"]) => {
-                self.node.findings.noted(read(body).await?);
+                self.node.findings.noted(read_json(body).await?);
                 Ok(Answer::json(&()))
             }
             (&Method::DELETE, ["drives", drive, "fragments", fragment]) => {
@@ -238,10 +240,10 @@ impl NodeApi {
                 let deleted = deleting.await.map_err(Failure::invalid)?;
                 Ok(fragments::deleted(deleted?))
             }
-            (_, ["drives", drive, kind @ ("slips" | "journal"), slip @ ..]) if slip.len() < 2 => {
+            (_, ["drives", drive, kind @ ("slips" | "journal"), name @ ..]) if name.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                slips::answer(store, drive, kind, slip.first().copied(), &head, body).await
+                slips::answer(store, drive, kind, name.first().copied(), &head, body).await
             }
             (_, ["drives", drive, "fragments", fragment @ ..]) if fragment.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
@@ -268,7 +270,7 @@ const HEALTH: &str = "/health";
 /// Maximum size of a JSON request body.
 const MAX_JSON_BYTES: usize = 4 << 20;
 
-async fn read<T: DeserializeOwned>(body: RequestBody) -> Result<T, Failure> {
+async fn read_json<T: DeserializeOwned>(body: RequestBody) -> Result<T, Failure> {
     let body = Limited::new(body, MAX_JSON_BYTES).collect().await;
     let body = body.map_err(Failure::invalid)?.to_bytes();
     serde_json::from_slice(&body).map_err(Failure::invalid)

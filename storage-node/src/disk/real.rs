@@ -157,21 +157,21 @@ impl Volume for RealVolume {
     }
 
     fn space(&self) -> io::Result<VolumeSpace> {
-        let found = fstatvfs(&self.root)?;
+        let stats = fstatvfs(&self.root)?;
         Ok(VolumeSpace {
-            capacity_bytes: found.f_blocks.saturating_mul(found.f_frsize),
-            free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
-            inodes: found.f_files,
-            free_inodes: found.f_favail,
+            capacity_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+            free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
+            inodes: stats.f_files,
+            free_inodes: stats.f_favail,
         })
     }
 
     fn stamp(&self, path: &str) -> io::Result<Stamp> {
-        let found = std::fs::metadata(Path::new(&self.path).join(path))?;
-        let changed_ns = i128::from(found.ctime()) * 1_000_000_000 + i128::from(found.ctime_nsec());
+        let stats = std::fs::metadata(Path::new(&self.path).join(path))?;
+        let changed_ns = i128::from(stats.ctime()) * 1_000_000_000 + i128::from(stats.ctime_nsec());
         Ok(Stamp {
-            device: found.dev(),
-            inode: found.ino(),
+            device: stats.dev(),
+            inode: stats.ino(),
             changed_ns,
         })
     }
@@ -182,8 +182,8 @@ impl Volume for RealVolume {
 
     fn lock(&self, path: &str) -> io::Result<Box<dyn Any + Send + Sync>> {
         let open = |access| self.open_with(path, access);
-        Ok(Box::new(RealLock::take(open, |file, how| {
-            flock(file, how)
+        Ok(Box::new(RealLock::take(open, |file, operation| {
+            flock(file, operation)
         })?))
     }
 }
@@ -203,7 +203,7 @@ impl RealLock {
     ) -> io::Result<Self> {
         let exclusive = FlockOperation::NonBlockingLockExclusive;
         let readable = open(OFlags::RDONLY)?;
-        let (file, how) = match flock(&readable, exclusive) {
+        let (file, operation) = match flock(&readable, exclusive) {
             Ok(()) => return Ok(Self(readable)),
             Err(Errno::BADF) => match open(OFlags::RDWR) {
                 Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
@@ -213,7 +213,7 @@ impl RealLock {
             },
             Err(error) => return Err(error.into()),
         };
-        flock(&file, how)?;
+        flock(&file, operation)?;
         Ok(Self(file))
     }
 }
@@ -381,12 +381,12 @@ mod tests {
     }
 
     /// Emulates `flock` on an NFS client.
-    fn nfs_flock(file: &OwnedFd, how: FlockOperation) -> Result<(), Errno> {
+    fn nfs_flock(file: &OwnedFd, operation: FlockOperation) -> Result<(), Errno> {
         let is_writable = rustix::fs::fcntl_getfl(file)?.contains(OFlags::RDWR);
-        if how == FlockOperation::NonBlockingLockExclusive && !is_writable {
+        if operation == FlockOperation::NonBlockingLockExclusive && !is_writable {
             return Err(Errno::BADF);
         }
-        flock(file, how)
+        flock(file, operation)
     }
 
     #[test]

@@ -138,7 +138,7 @@ impl SimMedium {
     }
 
     fn work<T>(&self, boot: u64, work: impl FnOnce(&mut Medium) -> io::Result<T>) -> io::Result<T> {
-        let mut medium = hold(&self.medium);
+        let mut medium = lock(&self.medium);
         medium.check_power(boot)?;
         work(&mut medium)
     }
@@ -150,7 +150,7 @@ pub struct SimDisk {
     slot: Arc<Mutex<Option<SimMedium>>>,
 }
 
-fn hold<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -171,18 +171,18 @@ impl SimDisk {
 
     /// Removes the disk from its bay. Open handles remain usable.
     pub fn remove(&self) -> Option<SimMedium> {
-        hold(&self.slot).take()
+        lock(&self.slot).take()
     }
 
     /// Inserts a disk, replacing the current one.
     pub fn insert(&self, medium: SimMedium) {
-        *hold(&self.slot) = Some(medium);
+        *lock(&self.slot) = Some(medium);
     }
 
     /// Returns an independent copy of the disk, including its cache, in a new bay.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let medium = hold(&self.medium().medium).fork();
+        let medium = lock(&self.medium().medium).fork();
         let slot = Some(SimMedium::of(medium));
         Self {
             slot: Arc::new(Mutex::new(slot)),
@@ -190,13 +190,13 @@ impl SimDisk {
     }
 
     fn medium(&self) -> SimMedium {
-        hold(&self.slot)
+        lock(&self.slot)
             .clone()
             .expect("the test took the disk out and then asked for it")
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Medium) -> T) -> T {
-        work(&mut hold(&self.medium().medium))
+        work(&mut lock(&self.medium().medium))
     }
 
     /// Returns the number of modifying operations so far.
@@ -326,11 +326,11 @@ impl SimDisk {
 
 impl Disk for SimDisk {
     fn attach(&self) -> io::Result<Arc<dyn Volume>> {
-        let found = hold(&self.slot).clone();
+        let found = lock(&self.slot).clone();
         let medium = found.ok_or(io::ErrorKind::NotFound)?;
-        medium.gate.look();
+        medium.gate.read_only_call();
         let boot = {
-            let medium = hold(&medium.medium);
+            let medium = lock(&medium.medium);
             medium.check_power(medium.boot)?;
             medium.boot
         };
@@ -353,8 +353,8 @@ struct SimVolume {
 }
 
 impl SimVolume {
-    fn look<T>(&self, work: impl FnOnce(&mut Medium) -> io::Result<T>) -> io::Result<T> {
-        self.medium.gate.look();
+    fn read_only_call<T>(&self, work: impl FnOnce(&mut Medium) -> io::Result<T>) -> io::Result<T> {
+        self.medium.gate.read_only_call();
         self.medium.work(self.boot, work)
     }
 
@@ -380,7 +380,7 @@ impl Volume for SimVolume {
     }
 
     fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let inode = self.look(|medium| {
+        let inode = self.read_only_call(|medium| {
             medium.fail(SimOp::Open)?;
             medium.find_file(path)
         })?;
@@ -410,7 +410,7 @@ impl Volume for SimVolume {
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
-        self.look(|medium| {
+        self.read_only_call(|medium| {
             medium.fail(SimOp::List)?;
             medium.list(path)
         })
@@ -427,7 +427,7 @@ impl Volume for SimVolume {
     }
 
     fn space(&self) -> io::Result<VolumeSpace> {
-        self.look(|medium| {
+        self.read_only_call(|medium| {
             let capacity_bytes = medium.capacity_bytes;
             let free_bytes = capacity_bytes.saturating_sub(medium.used_bytes());
             Ok(VolumeSpace {
@@ -440,10 +440,10 @@ impl Volume for SimVolume {
     }
 
     fn stamp(&self, path: &str) -> io::Result<Stamp> {
-        let found = hold(&self.slot).clone();
+        let found = lock(&self.slot).clone();
         let found = found.ok_or(io::ErrorKind::NotFound)?;
-        found.gate.look();
-        let medium = hold(&found.medium);
+        found.gate.read_only_call();
+        let medium = lock(&found.medium);
         medium.check_power(medium.boot)?;
         let inode = medium.find(path)?;
         Ok(Stamp {
@@ -454,11 +454,11 @@ impl Volume for SimVolume {
     }
 
     fn is_hard_disk(&self) -> bool {
-        hold(&self.medium.medium).arm.is_some()
+        lock(&self.medium.medium).arm.is_some()
     }
 
     fn lock(&self, path: &str) -> io::Result<Box<dyn Any + Send + Sync>> {
-        self.look(|medium| {
+        self.read_only_call(|medium| {
             let inode = medium.find_file(path)?;
             if !medium.locked.insert(inode) {
                 return Err(io::ErrorKind::WouldBlock.into());
@@ -481,7 +481,7 @@ struct SimLock {
 
 impl Drop for SimLock {
     fn drop(&mut self) {
-        let mut medium = hold(&self.medium.medium);
+        let mut medium = lock(&self.medium.medium);
         if medium.boot == self.boot {
             medium.locked.remove(&self.inode);
         }
@@ -495,8 +495,8 @@ struct SimFile {
 }
 
 impl SimFile {
-    fn look<T>(&self, work: impl FnOnce(&mut Medium) -> io::Result<T>) -> io::Result<T> {
-        self.medium.gate.look();
+    fn read_only_call<T>(&self, work: impl FnOnce(&mut Medium) -> io::Result<T>) -> io::Result<T> {
+        self.medium.gate.read_only_call();
         self.medium.work(self.boot, work)
     }
 
@@ -506,7 +506,7 @@ impl SimFile {
     }
 
     fn with_arm<T>(&self, work: impl FnOnce(&mut Arm) -> T) -> Option<T> {
-        hold(&self.medium.medium).arm.as_mut().map(work)
+        lock(&self.medium.medium).arm.as_mut().map(work)
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -537,7 +537,7 @@ impl DiskFile for SimFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let len = self.look(|medium| {
+        let len = self.read_only_call(|medium| {
             medium.fail(SimOp::Read)?;
             medium.read(self.inode, buffer, offset)
         })?;
@@ -546,12 +546,12 @@ impl DiskFile for SimFile {
     }
 
     fn read_pieces(&self, pieces: &mut [Buffer], offset: u64, cache: Cache) -> io::Result<usize> {
-        hold(&self.medium.medium).direct_reads += u64::from(cache == Cache::Bypass);
+        lock(&self.medium.medium).direct_reads += u64::from(cache == Cache::Bypass);
         read_joined(self, pieces, offset)
     }
 
     fn is_first_read(&self, offset: u64) -> bool {
-        let mut medium = hold(&self.medium.medium);
+        let mut medium = lock(&self.medium.medium);
         medium.marked_pages.insert((self.inode, offset))
     }
 
@@ -584,10 +584,10 @@ impl DiskFile for SimFile {
     }
 
     fn len_bytes(&self) -> io::Result<u64> {
-        self.look(|medium| medium.len(self.inode))
+        self.read_only_call(|medium| medium.len(self.inode))
     }
 
     fn forget_cache(&self) {
-        let _ = self.look(|medium| medium.forget_clean(self.inode));
+        let _ = self.read_only_call(|medium| medium.forget_clean(self.inode));
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_types::{Buffer, FragmentHeader, Layout, StoreError};
 
-use super::health::is_the_disks_fault;
+use super::health::is_disk_fault;
 use super::{Core, MAX_READ_BYTES};
 use crate::checksum::BlockChecksum;
 use crate::disk::{Cache, DiskFile};
@@ -29,10 +29,10 @@ pub(crate) fn check_range(
             "the requested blocks are outside the fragment",
         ));
     }
-    let most = count
+    let max_bytes = count
         .saturating_mul(header.layout.block_len().into())
         .min(header.len());
-    if most > MAX_READ_BYTES {
+    if max_bytes > MAX_READ_BYTES {
         return Err(StoreError::Contract("more than 16 MiB in one read"));
     }
     Ok(())
@@ -83,9 +83,9 @@ impl Source<'_> {
         first: u64,
         table: &[u64],
     ) -> Result<Vec<Option<Bytes>>, Failure> {
-        let mut found = self.read_unverified(core, first, table.len())?;
-        self.verify(core, first, table, &mut found);
-        Ok(found)
+        let mut blocks_read = self.read_unverified(core, first, table.len())?;
+        self.verify(core, first, table, &mut blocks_read);
+        Ok(blocks_read)
     }
 
     /// The first half of [`Source::read`]. The blocks must pass [`Source::verify`] before they are
@@ -98,33 +98,33 @@ impl Source<'_> {
     ) -> Result<Vec<Option<Bytes>>, Failure> {
         let at_once = (READ_AT_ONCE_BYTES / u64::from(self.header.layout.block_len())).max(1);
         let end = first + count as u64;
-        let mut found = Vec::with_capacity(count);
+        let mut blocks_read = Vec::with_capacity(count);
         let mut failed = None;
         let mut number = first;
         while number < end {
             let count = at_once.min(end - number);
             match self.read_run(number, count) {
-                Ok(run) => found.extend(run),
+                Ok(run) => blocks_read.extend(run),
                 Err(_) if count > 1 => {
                     // Retry block by block, so that one bad sector does not fail the neighbouring
                     // blocks.
-                    for one in number..number + count {
-                        found.extend(self.read_one(core, one, &mut failed));
+                    for number_in_run in number..number + count {
+                        blocks_read.extend(self.read_one(core, number_in_run, &mut failed));
                     }
                 }
                 Err(failure) => {
                     core.health.note(&failure, &core.counters);
                     failed = failed.or(Some(failure));
-                    found.push(None);
+                    blocks_read.push(None);
                 }
             }
             number += count;
         }
-        let is_fatal = |it: &Failure| !is_the_disks_fault(it) || found.iter().all(Option::is_none);
+        let is_fatal = |it: &Failure| !is_disk_fault(it) || blocks_read.iter().all(Option::is_none);
         if let Some(failure) = failed.filter(is_fatal) {
             return Err(failure);
         }
-        Ok(found)
+        Ok(blocks_read)
     }
 
     fn read_one(
@@ -148,17 +148,17 @@ impl Source<'_> {
         let firsts = (first..end).step_by(per_piece as usize);
         let piece_from = |from| Buffer::new(self.len_of(from, per_piece.min(end - from)) as usize);
         let mut pieces: Vec<Buffer> = firsts.map(piece_from).collect();
-        let got = self
+        let read_len = self
             .file
             .read_pieces(&mut pieces, self.block_at(first), self.cache);
-        let got = got.during(Op::Read, self.path)?;
+        let read_len = read_len.during(Op::Read, self.path)?;
         let mut blocks = Vec::with_capacity(count as usize);
         let mut len = 0;
         for mut piece in pieces.into_iter().map(Buffer::freeze) {
             while !piece.is_empty() {
                 let block = piece.split_to(piece.len().min(block_len as usize));
                 len += block.len();
-                blocks.push((len <= got).then_some(block));
+                blocks.push((len <= read_len).then_some(block));
             }
         }
         Ok(blocks)
@@ -169,11 +169,11 @@ impl Source<'_> {
         core: &Core,
         first: u64,
         table: &[u64],
-        found: &mut [Option<Bytes>],
+        blocks_read: &mut [Option<Bytes>],
     ) {
         let checksum = BlockChecksum::new(&self.header.id);
-        for (place, (block, expected)) in found.iter_mut().zip(table).enumerate() {
-            let number = first + place as u64;
+        for (position, (block, expected)) in blocks_read.iter_mut().zip(table).enumerate() {
+            let number = first + position as u64;
             core.counters
                 .read_bytes
                 .add(block.as_ref().map_or(0, |block| block.len() as u64));
@@ -184,7 +184,7 @@ impl Source<'_> {
                 *block = None;
                 core.counters.bad_blocks.one();
                 let id = &self.header.id;
-                core.health.note_damage(id);
+                core.health.record_damage(id);
                 tracing::debug!(drive = %core.id, fragment = %id, block = number, "bad block");
             }
         }

@@ -41,13 +41,13 @@ pub(super) struct Compaction {
 
 struct Move {
     id: FragmentId,
-    was: Packed,
-    now: Packed,
+    old: Packed,
+    new: Packed,
 }
 
 impl Appender {
     pub(super) fn has_compaction_to_do(&self) -> bool {
-        (self.compaction.is_some() || self.look_for_victims)
+        (self.compaction.is_some() || self.should_find_victim)
             && self.core.health.check_deletable().is_ok()
     }
 
@@ -59,10 +59,10 @@ impl Appender {
         let core = Arc::clone(&self.core);
         let chosen = self.compaction.take();
         let Ok(_gate) = core.enter() else {
-            self.look_for_victims = false;
+            self.should_find_victim = false;
             return;
         };
-        let Some(mut compaction) = chosen.or_else(|| self.choose()) else {
+        let Some(mut compaction) = chosen.or_else(|| self.choose_victim()) else {
             return;
         };
         match self.step(&mut compaction) {
@@ -83,8 +83,8 @@ impl Appender {
         }
     }
 
-    fn choose(&mut self) -> Option<Compaction> {
-        if !std::mem::take(&mut self.look_for_victims) {
+    fn choose_victim(&mut self) -> Option<Compaction> {
+        if !std::mem::take(&mut self.should_find_victim) {
             return None;
         }
         let active = self.active.as_ref().map(|active| active.segment);
@@ -95,9 +95,10 @@ impl Appender {
             })
         };
         let undersized = |segment: &Segment| segment.len < size / UNDERSIZED;
-        let crowd = sealed().filter(|(_, segment)| undersized(segment)).count() > UNDERSIZED_LEFT;
+        let has_many_undersized =
+            sealed().filter(|(_, segment)| undersized(segment)).count() > UNDERSIZED_LEFT;
         let mut victims = sealed().filter(|(_, segment)| match undersized(segment) {
-            true => crowd || segment.kept_bytes() == 0,
+            true => has_many_undersized || segment.kept_bytes() == 0,
             false => segment.is_mostly_dead(),
         });
         let (&victim, first) = victims.next()?;
@@ -135,13 +136,13 @@ impl Appender {
     fn step(&mut self, compaction: &mut Compaction) -> Result<bool, StoreError> {
         self.buffer.clear();
         let mut moves = Vec::new();
-        let mut graves = Vec::new();
+        let mut tombstones = Vec::new();
         // A segment with nothing to keep is not read.
-        let kept = self
+        let has_live_data = self
             .segments
             .get(&compaction.victim)
             .is_some_and(|victim| !victim.is_dead());
-        compaction.scanned |= !kept;
+        compaction.scanned |= !has_live_data;
         while !compaction.scanned && self.buffer.len() < STEP_BYTES {
             let next = compaction
                 .scanner
@@ -149,7 +150,9 @@ impl Appender {
                 .map_err(|failure| self.core.fail(failure))?;
             match next {
                 None => compaction.scanned = true,
-                Some(record) => self.carry(compaction, &record, &mut moves, &mut graves)?,
+                Some(record) => {
+                    self.copy_if_needed(compaction, &record, &mut moves, &mut tombstones)?
+                }
             }
         }
         self.append(|| {})?;
@@ -157,36 +160,36 @@ impl Appender {
             return Ok(compaction.scanned);
         };
         self.since_checkpoint.moves += moves.len() as u64;
-        for Move { id, was, now } in moves {
-            self.core.index.set(id.clone(), Some(Slot::Packed(now)));
+        for Move { id, old, new } in moves {
+            self.core.index.set(id.clone(), Some(Slot::Packed(new)));
             if let Some(victim) = self.segments.get_mut(&compaction.victim) {
-                victim.remove_live(was.len);
+                victim.remove_live(old.len);
             }
             if let Some(target) = self.segments.get_mut(&target) {
-                target.add_live(now.len);
+                target.add_live(new.len);
             }
             compaction.moved.push(id);
         }
         if let Some(target) = self.segments.get_mut(&target) {
-            graves
+            tombstones
                 .into_iter()
-                .for_each(|grave| target.graves.add(grave));
+                .for_each(|tombstone_range| target.tombstones.add(tombstone_range));
         }
         Ok(compaction.scanned)
     }
 
     /// Copies a record to the buffer if it is still needed.
-    fn carry(
+    fn copy_if_needed(
         &mut self,
         compaction: &mut Compaction,
         record: &Record,
         moves: &mut Vec<Move>,
-        graves: &mut Vec<TombstoneRange>,
+        tombstones: &mut Vec<TombstoneRange>,
     ) -> Result<(), StoreError> {
         match &record.body {
             Body::Put { header, table } => {
-                let was = self.core.packed(&header.id)?;
-                let Some(was) = was.filter(|was| was.at == record.place.at) else {
+                let old = self.core.packed(&header.id)?;
+                let Some(old) = old.filter(|old| old.at == record.place.at) else {
                     return Ok(());
                 };
                 let payload = compaction
@@ -199,22 +202,22 @@ impl Appender {
                 self.ensure_active()?;
                 let place = self.next_place();
                 let len = self.buffer.add_put(place, header, table, &[payload.into()]);
-                let now = Packed {
+                let new = Packed {
                     at: place.at,
                     len,
-                    oldest: was.oldest,
+                    oldest: old.oldest,
                 };
                 moves.push(Move {
                     id: header.id.clone(),
-                    was,
-                    now,
+                    old,
+                    new,
                 });
             }
             Body::Tombstone(tombstone) => {
                 if self.is_needed(tombstone, compaction.victim) {
                     self.ensure_active()?;
                     let place = self.next_place();
-                    graves.push(self.add_tombstone(place, tombstone));
+                    tombstones.push(self.add_tombstone(place, tombstone));
                 }
             }
             // Notes (records of changes to fragment files) are not copied, because a checkpoint
@@ -247,12 +250,12 @@ impl Appender {
             return self.pin(victim);
         }
         self.segments.remove(&victim);
-        self.look_for_victims = true;
+        self.should_find_victim = true;
         self.core.counters.compactions.one();
         for id in compaction.moved {
             self.forget_older(&id, victim);
         }
-        usage::drop_idle_graves(&mut self.segments, Some(victim));
+        usage::drop_unneeded_tombstones(&mut self.segments, Some(victim));
     }
 
     /// Updates a fragment's `oldest` segment after `victim` was removed, leaving only the current

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_types::{Drive, FragmentId};
 
 /// Number of bad fragments that marks a drive as damaged. One bad sector cannot hold this many.
-const MANY: usize = 50;
+const DAMAGED_THRESHOLD: usize = 50;
 /// The window in which bad fragments are counted, and the time for which the drive stays marked.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -25,7 +25,7 @@ impl Damage {
         self.found
             .retain(|(other, at)| other != id && now < *at + WEEK);
         self.found.push_back((id.clone(), now));
-        if self.found.len() >= MANY {
+        if self.found.len() >= DAMAGED_THRESHOLD {
             self.found.pop_front();
             self.damaged_until = Some(now + WEEK);
         }
@@ -36,7 +36,7 @@ impl Damage {
     pub(super) fn reason(&self, now: impl FnOnce() -> Instant) -> Option<String> {
         (self.damaged_until? > now()).then(|| {
             format!(
-                "{}at least {MANY} fragments were found corrupt or missing within a week",
+                "{}at least {DAMAGED_THRESHOLD} fragments were found corrupt or missing within a week",
                 Drive::DAMAGED
             )
         })
@@ -53,10 +53,10 @@ mod tests {
     fn many_different_fragments_within_a_week_mark_a_drive_for_a_week() {
         let id = || -> FragmentId { format!("{}.here.0.0", BlobId::generate()).parse().unwrap() };
         let (mut damage, start, same) = (Damage::default(), Instant::now(), id());
-        (0..2 * MANY).for_each(|_| damage.note(&same, start));
+        (0..2 * DAMAGED_THRESHOLD).for_each(|_| damage.note(&same, start));
         assert_eq!(damage.reason(|| start), None);
         let later = start + WEEK;
-        (1..MANY).for_each(|_| damage.note(&id(), later));
+        (1..DAMAGED_THRESHOLD).for_each(|_| damage.note(&id(), later));
         assert_eq!(damage.reason(|| later), None);
         damage.note(&id(), later);
         assert!(damage.reason(|| later + WEEK / 2).is_some());

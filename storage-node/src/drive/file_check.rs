@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use holdfast_types::{FragmentId, StoreError};
 use parking_lot::Mutex;
 
-use super::health::{Health, is_the_disks_fault};
+use super::health::{Health, is_disk_fault};
 use super::index::Slot;
 use super::lanes::on_thread;
 use super::{Core, FRAGMENTS, LocalDrive, SEGMENTS, large, small};
@@ -246,13 +246,13 @@ impl Check {
 fn tolerate<T>(core: &Core, result: Result<T, Failure>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(value) => Ok(Some(value)),
-        Err(failure) if !is_the_disks_fault(&failure) => Err(core.fail(failure)),
+        Err(failure) if !is_disk_fault(&failure) => Err(core.fail(failure)),
         Err(failure) => {
             if !matches!(
                 failure.kind(),
                 io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
             ) {
-                core.note_failure(&failure);
+                core.record_failure(&failure);
             }
             Ok(None)
         }

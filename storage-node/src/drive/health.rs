@@ -31,12 +31,12 @@ const LOW_INODES_PERCENT: u128 = 10;
 
 pub(crate) struct Health {
     drive: DriveId,
-    now: Mutex<Wrong>,
+    conditions: Mutex<Conditions>,
     calls: Arc<Outstanding>,
 }
 
 #[derive(Default)]
-struct Wrong {
+struct Conditions {
     /// The drive is missing or has the wrong identity. Cleared when a refresh opens it.
     absent: Option<(DriveState, String)>,
     /// Too many reads failed. Never cleared.
@@ -59,9 +59,9 @@ impl Health {
         let absent = Some((DriveState::Missing, "not opened yet".to_owned()));
         Self {
             drive,
-            now: Mutex::new(Wrong {
+            conditions: Mutex::new(Conditions {
                 absent,
-                ..Wrong::default()
+                ..Conditions::default()
             }),
             calls: Arc::default(),
         }
@@ -73,13 +73,13 @@ impl Health {
     }
 
     /// Awaits `work` on this drive, but fails as soon as the drive is unresponsive.
-    pub(super) async fn unless_silent<T>(
+    pub(super) async fn unless_unresponsive<T>(
         &self,
         work: impl Future<Output = T>,
     ) -> Result<T, StoreError> {
-        let done = self.calls.unless_silent(work).await;
+        let done = self.calls.unless_unresponsive(work).await;
         done.ok_or_else(|| {
-            let reason = self.calls.silence();
+            let reason = self.calls.unresponsive_reason();
             let reason =
                 reason.unwrap_or_else(|| "its disk has not responded for a long time".to_owned());
             self.unavailable((DriveState::NotResponding, reason))
@@ -97,52 +97,57 @@ impl Health {
 
     pub(crate) fn state(&self) -> (DriveState, String) {
         // Unresponsiveness takes precedence, because all other conditions were detected earlier.
-        if let Some(reason) = self.calls.silence() {
+        if let Some(reason) = self.calls.unresponsive_reason() {
             return (DriveState::NotResponding, reason);
         }
-        let wrong = self.now.lock();
-        if let Some(absent) = &wrong.absent {
+        let conditions = self.conditions.lock();
+        if let Some(absent) = &conditions.absent {
             return absent.clone();
         }
         let reason = |text: &Option<String>, state| text.clone().map(|text| (state, text));
-        reason(&wrong.failing, DriveState::Faulty)
-            .or_else(|| reason(&wrong.broken, DriveState::ReadOnly))
-            .or_else(|| reason(&wrong.full, DriveState::ReadOnly))
-            .or_else(|| Some((DriveState::Online, wrong.damage.reason(Instant::now)?)))
-            .or_else(|| Some((DriveState::Online, low_inodes(wrong.low_inodes_percent?))))
+        reason(&conditions.failing, DriveState::Faulty)
+            .or_else(|| reason(&conditions.broken, DriveState::ReadOnly))
+            .or_else(|| reason(&conditions.full, DriveState::ReadOnly))
+            .or_else(|| Some((DriveState::Online, conditions.damage.reason(Instant::now)?)))
+            .or_else(|| {
+                Some((
+                    DriveState::Online,
+                    low_inodes(conditions.low_inodes_percent?),
+                ))
+            })
             .unwrap_or((DriveState::Online, String::new()))
     }
 
     pub(crate) fn is_absent(&self) -> bool {
-        self.now.lock().absent.is_some()
+        self.conditions.lock().absent.is_some()
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.now.lock().full.is_some()
+        self.conditions.lock().full.is_some()
     }
 
     /// Returns the reason if read errors have made the drive faulty until the process exits.
     pub(super) fn failing(&self) -> Option<String> {
-        self.now.lock().failing.clone()
+        self.conditions.lock().failing.clone()
     }
 
     /// Whether a write has failed, or a read has recently.
     pub(super) fn has_errors(&self) -> bool {
-        let wrong = self.now.lock();
-        wrong.broken.is_some() || wrong.read_errors > 0
+        let conditions = self.conditions.lock();
+        conditions.broken.is_some() || conditions.read_errors > 0
     }
 
     /// Whether a write or sync has failed, so that this process never changes the drive again.
     pub(super) fn is_broken(&self) -> bool {
-        self.now.lock().broken.is_some()
+        self.conditions.lock().broken.is_some()
     }
 
     pub(super) fn is_index_damaged(&self) -> bool {
-        self.now.lock().is_index_damaged
+        self.conditions.lock().is_index_damaged
     }
 
     pub(super) fn set_index_damaged(&self, is_damaged: bool) {
-        self.now.lock().is_index_damaged = is_damaged;
+        self.conditions.lock().is_index_damaged = is_damaged;
     }
 
     pub(super) fn unavailable(&self, (state, reason): (DriveState, String)) -> StoreError {
@@ -154,81 +159,82 @@ impl Health {
     }
 
     pub(crate) fn check_readable(&self) -> Result<(), StoreError> {
-        let now = self.state();
-        if now.0.readable() {
+        let state = self.state();
+        if state.0.readable() {
             Ok(())
         } else {
-            Err(self.unavailable(now))
+            Err(self.unavailable(state))
         }
     }
 
     pub(crate) fn check_writable(&self) -> Result<(), StoreError> {
-        let now = self.state();
-        if now.0 == DriveState::Online {
+        let state = self.state();
+        if state.0 == DriveState::Online {
             Ok(())
         } else {
-            Err(self.unavailable(now))
+            Err(self.unavailable(state))
         }
     }
 
     /// Checks that the drive accepts deletes. A full drive does, using its reserve, or it would
     /// stay full forever.
     pub(crate) fn check_deletable(&self) -> Result<(), StoreError> {
-        let now = self.state();
-        let only_full = now.0 == DriveState::ReadOnly && self.now.lock().broken.is_none();
-        if now.0 == DriveState::Online || only_full {
+        let state = self.state();
+        let only_full = state.0 == DriveState::ReadOnly && self.conditions.lock().broken.is_none();
+        if state.0 == DriveState::Online || only_full {
             Ok(())
         } else {
-            Err(self.unavailable(now))
+            Err(self.unavailable(state))
         }
     }
 
     pub(crate) fn set_absent(&self, state: DriveState, reason: String) {
-        let mut wrong = self.now.lock();
-        if wrong
+        let mut conditions = self.conditions.lock();
+        if conditions
             .absent
             .as_ref()
             .is_none_or(|known| *known != (state, reason.clone()))
         {
             tracing::debug!(drive = %self.drive, %state, reason, "drive can't be used");
         }
-        wrong.absent = Some((state, reason));
+        conditions.absent = Some((state, reason));
     }
 
     pub(crate) fn clear_absent(&self) {
-        self.now.lock().absent = None;
+        self.conditions.lock().absent = None;
     }
 
     pub(crate) fn set_full(&self, reason: String) {
-        let mut wrong = self.now.lock();
-        if wrong.full.is_none() {
+        let mut conditions = self.conditions.lock();
+        if conditions.full.is_none() {
             tracing::debug!(drive = %self.drive, reason, "drive is temporarily read-only");
         }
-        wrong.full = Some(reason);
+        conditions.full = Some(reason);
     }
 
     /// Updates the state from a space measurement. A drive without usable inodes is full. It stops
     /// being full once it has inodes and free bytes above its reserve.
-    pub(super) fn note_space(&self, space: VolumeSpace, reserve_bytes: u64) {
+    pub(super) fn record_space(&self, space: VolumeSpace, reserve_bytes: u64) {
         if space.is_out_of_inodes() {
             return self.set_full(Drive::NO_INODES.to_owned());
         }
-        let mut wrong = self.now.lock();
+        let mut conditions = self.conditions.lock();
         let percent = space.free_inodes_percent();
-        wrong.low_inodes_percent = percent.filter(|it| *it < LOW_INODES_PERCENT);
-        if space.free_bytes > reserve_bytes || wrong.full.as_deref() == Some(Drive::NO_INODES) {
-            wrong.full = None;
+        conditions.low_inodes_percent = percent.filter(|it| *it < LOW_INODES_PERCENT);
+        if space.free_bytes > reserve_bytes || conditions.full.as_deref() == Some(Drive::NO_INODES)
+        {
+            conditions.full = None;
         }
     }
 
     /// Counts a fragment that is corrupt or has disappeared.
-    pub(super) fn note_damage(&self, id: &FragmentId) {
-        self.now.lock().damage.note(id, Instant::now());
+    pub(super) fn record_damage(&self, id: &FragmentId) {
+        self.conditions.lock().damage.note(id, Instant::now());
     }
 
-    pub(crate) fn note_good_read(&self) {
-        let mut wrong = self.now.lock();
-        wrong.read_errors = wrong.read_errors.saturating_sub(1);
+    pub(crate) fn record_good_read(&self) {
+        let mut conditions = self.conditions.lock();
+        conditions.read_errors = conditions.read_errors.saturating_sub(1);
     }
 
     /// Updates the counters and the drive's state after a failed operation.
@@ -241,41 +247,41 @@ impl Health {
             Op::Read | Op::Open | Op::List => counters.read_errors.one(),
             _ => counters.write_errors.one(),
         }
-        match (failure.op, blame(&failure.source)) {
-            (_, Blame::Process) => {
+        match (failure.op, cause_of(&failure.source)) {
+            (_, Cause::Process) => {
                 tracing::warn!(drive = %self.drive, error = %failure, "drive I/O failed because the process is out of resources");
             }
             // After any sync error, the data that it covered may be lost.
-            (Op::Sync | Op::SyncFolder, _) => self.break_down(failure),
-            (Op::Read | Op::Open | Op::List, blame) => {
-                if blame == Blame::Disk {
-                    self.note_read_error(failure);
+            (Op::Sync | Op::SyncFolder, _) => self.set_broken(failure),
+            (Op::Read | Op::Open | Op::List, cause) => {
+                if cause == Cause::Disk {
+                    self.record_read_error(failure);
                 }
             }
-            (_, Blame::Room) => self.set_full(format!("{}{failure}", Drive::FULL)),
-            (_, Blame::Gone) => self.set_absent(
+            (_, Cause::NoSpace) => self.set_full(format!("{}{failure}", Drive::FULL)),
+            (_, Cause::NoFolder) => self.set_absent(
                 DriveState::Missing,
                 format!("its folder disappeared or was replaced: {failure}"),
             ),
-            (_, Blame::Disk) => self.break_down(failure),
+            (_, Cause::Disk) => self.set_broken(failure),
         }
     }
 
-    fn break_down(&self, failure: &Failure) {
-        let mut wrong = self.now.lock();
-        if wrong.broken.is_none() {
+    fn set_broken(&self, failure: &Failure) {
+        let mut conditions = self.conditions.lock();
+        if conditions.broken.is_none() {
             tracing::error!(drive = %self.drive, error = %failure, "drive is now read-only");
-            wrong.broken = Some(format!("no longer accepts writes: {failure}"));
+            conditions.broken = Some(format!("no longer accepts writes: {failure}"));
         }
     }
 
-    fn note_read_error(&self, failure: &Failure) {
-        let mut wrong = self.now.lock();
-        wrong.read_errors = wrong.read_errors.saturating_add(READ_ERROR_WEIGHT);
+    fn record_read_error(&self, failure: &Failure) {
+        let mut conditions = self.conditions.lock();
+        conditions.read_errors = conditions.read_errors.saturating_add(READ_ERROR_WEIGHT);
         tracing::warn!(drive = %self.drive, error = %failure, "read failed");
-        if wrong.read_errors >= READ_ERRORS_LIMIT && wrong.failing.is_none() {
+        if conditions.read_errors >= READ_ERRORS_LIMIT && conditions.failing.is_none() {
             tracing::error!(drive = %self.drive, error = %failure, "too many reads failed on a drive");
-            wrong.failing = Some(format!("too many reads failed: {failure}"));
+            conditions.failing = Some(format!("too many reads failed: {failure}"));
         }
     }
 }
@@ -292,29 +298,29 @@ fn is_closed(error: &io::Error) -> bool {
 
 /// Returns whether the disk failed, as opposed to this process lacking a resource or having closed
 /// the drive.
-pub(crate) fn is_the_disks_fault(failure: &Failure) -> bool {
-    blame(&failure.source) != Blame::Process
+pub(crate) fn is_disk_fault(failure: &Failure) -> bool {
+    cause_of(&failure.source) != Cause::Process
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Blame {
-    Room,
-    Gone,
+enum Cause {
+    NoSpace,
+    NoFolder,
     Process,
     Disk,
 }
 
-fn blame(error: &io::Error) -> Blame {
+fn cause_of(error: &io::Error) -> Cause {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
-        Some(Errno::NOSPC | Errno::DQUOT) => Blame::Room,
-        Some(Errno::NOENT | Errno::NOTDIR | Errno::STALE) => Blame::Gone,
-        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Blame::Process,
-        Some(_) => Blame::Disk,
-        None if is_closed(error) => Blame::Process,
+        Some(Errno::NOSPC | Errno::DQUOT) => Cause::NoSpace,
+        Some(Errno::NOENT | Errno::NOTDIR | Errno::STALE) => Cause::NoFolder,
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Cause::Process,
+        Some(_) => Cause::Disk,
+        None if is_closed(error) => Cause::Process,
         None => match error.kind() {
-            io::ErrorKind::NotFound => Blame::Gone,
-            io::ErrorKind::OutOfMemory => Blame::Process,
-            _ => Blame::Disk,
+            io::ErrorKind::NotFound => Cause::NoFolder,
+            io::ErrorKind::OutOfMemory => Cause::Process,
+            _ => Cause::Disk,
         },
     }
 }

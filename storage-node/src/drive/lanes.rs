@@ -17,10 +17,10 @@ use super::short_reads::ShortReads;
 const OPERATIONS_AT_ONCE: usize = 16;
 /// Limit on pending write bytes for a stalled drive. Further fragments go to another drive or
 /// become pending repairs.
-const HELD_BYTES: usize = 64 << 20;
+const MAX_PENDING_BYTES: usize = 64 << 20;
 /// A drive counts as stalled when a disk call takes this long. Unlike the timeout for an
 /// unresponsive drive, this does not grow with the bytes written, because memory is fixed.
-const HESITATION: Duration = Duration::from_secs(10);
+const STALL_TIME: Duration = Duration::from_secs(10);
 
 /// The concurrency and memory limits of one drive.
 #[derive(Clone)]
@@ -58,7 +58,8 @@ impl Lanes {
             held_bytes: Arc::clone(&self.held_bytes),
             bytes,
         };
-        if before + bytes > scaled(HELD_BYTES) as u64 && health.calls().oldest() > HESITATION {
+        if before + bytes > scaled(MAX_PENDING_BYTES) as u64 && health.calls().oldest() > STALL_TIME
+        {
             let reason = format!("its disk is not responding, with {before} bytes queued");
             return Err(health.unavailable((DriveState::NotResponding, reason)));
         }
@@ -78,7 +79,7 @@ pub(super) async fn enter(
     lane: &Arc<Semaphore>,
 ) -> Result<OwnedSemaphorePermit, StoreError> {
     let permit = Arc::clone(lane).acquire_owned();
-    let permit = health.unless_silent(permit).await?;
+    let permit = health.unless_unresponsive(permit).await?;
     permit.map_err(|_| health.stopped())
 }
 
@@ -95,7 +96,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
         let _permit = permit;
         work()
     });
-    let done = health.unless_silent(job).await?;
+    let done = health.unless_unresponsive(job).await?;
     done.unwrap_or_else(|_| Err(health.stopped()))
 }
 
@@ -112,12 +113,12 @@ pub(super) async fn on_shared_thread<T: Send + 'static>(
         let _permit = permit;
         work()
     });
-    let done = health.unless_silent(job).await?;
+    let done = health.unless_unresponsive(job).await?;
     done.unwrap_or_else(|| Err(health.stopped()))
 }
 
 /// Drops a value whose destructor does disk I/O on a blocking thread, once the lane has a permit.
-pub(super) fn drop_on_thread<T: Send + 'static>(lane: &Arc<Semaphore>, left: T) {
+pub(super) fn drop_on_thread<T: Send + 'static>(lane: &Arc<Semaphore>, value: T) {
     let Ok(runtime) = tokio::runtime::Handle::try_current() else {
         return;
     };
@@ -126,7 +127,7 @@ pub(super) fn drop_on_thread<T: Send + 'static>(lane: &Arc<Semaphore>, left: T) 
         let permit = lane.acquire_owned().await;
         tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            drop(left);
+            drop(value);
         });
     });
 }

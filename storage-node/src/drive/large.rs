@@ -71,18 +71,18 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
 /// be written again. No write can start while the index has the fragment, and no delete can run
 /// under the lock. A missing file was therefore removed externally.
 pub(super) fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
-    let _one_by_one = core.removal(id);
-    let is_gone = matches!(core.slot(id), Ok(Some(Slot::File)))
+    let _removal_lock = core.removal(id);
+    let is_missing = matches!(core.slot(id), Ok(Some(Slot::File)))
         && core
             .tree
             .volume
             .open(path)
             .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         && core.check_in_place().is_ok();
-    if is_gone {
+    if is_missing {
         tracing::warn!(drive = %core.id, fragment = %id, "the fragment's file disappeared");
         core.index.set_file(id.clone(), false);
-        core.health.note_damage(id);
+        core.health.record_damage(id);
     }
 }
 
@@ -103,7 +103,7 @@ pub(super) fn adopt(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreE
         return Ok(None);
     }
     // The lock and the reservation together prevent concurrent removal and creation of the file.
-    let _one_by_one = core.removal(id);
+    let _removal_lock = core.removal(id);
     let reservation = core.index.reserve(id);
     if reservation.is_some() && !core.index.is_changing(id) && core.slot(id)?.is_none() && exists()
     {
@@ -168,7 +168,7 @@ fn open_blocks(
     }
     let (found, geometry, head) = read_head(core, &header.id, &*file, &path)?;
     if !checksum::is_same(&found, header) {
-        return Err(core.another(&header.id, "file", &found));
+        return Err(core.header_mismatch(&header.id, "file", &found));
     }
     if first + count > found.blocks() {
         return Err(StoreError::Contract(
@@ -259,7 +259,7 @@ pub(super) fn splice(
         done += *len as u64;
     }
     core.counters.read_bytes.add(done);
-    core.health.note_good_read();
+    core.health.record_good_read();
     Ok(Some(open.table))
 }
 
@@ -268,7 +268,7 @@ pub(super) fn stat(core: &Core, id: &FragmentId) -> Result<FragmentHeader, Store
     let file = open(core, id, &path)?;
     let (found, _, _) = read_head(core, id, &*file, &path)?;
     if found.id != *id && !mutant::active(Mutant::SkipIdentity) {
-        return Err(core.another(id, "file", &found));
+        return Err(core.header_mismatch(id, "file", &found));
     }
     Ok(found)
 }
@@ -280,7 +280,7 @@ pub(super) fn delete(
 ) -> Result<Deleted, StoreError> {
     // Hold the lock until the removal is durable, so that a concurrent delete reports `Absent` only
     // for a durable removal.
-    let _one_by_one = core.removal(id);
+    let _removal_lock = core.removal(id);
     let _gate = core.enter()?;
     core.health.check_deletable()?;
     if core.slot(id)? != Some(Slot::File) {

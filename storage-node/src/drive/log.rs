@@ -34,7 +34,9 @@ use super::usage::{Segment, TombstoneRange};
 use super::{Core, SEGMENTS};
 use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
-use crate::format::segment::{self, FileNote, Place, Position, SegmentHead, Tombstone, Version};
+use crate::format::segment::{
+    self, DriveLocation, FileNote, Position, SegmentHead, Tombstone, Version,
+};
 use crate::format::summary;
 use crate::staged::Staged;
 use crate::zero_fill::ZeroFill;
@@ -124,11 +126,11 @@ impl Drop for Log {
         // If writers of small fragments still hold the channel open, do not join the thread. It can
         // change nothing, because its core is retired. Otherwise the thread exits at once and drops
         // the last reference to the drive's folder.
-        let alone = self
+        let is_last_sender = self
             .sender
             .take()
             .is_some_and(|sender| sender.strong_count() == 1);
-        if let Some(thread) = self.thread.take().filter(|_| alone) {
+        if let Some(thread) = self.thread.take().filter(|_| is_last_sender) {
             // A panic in the thread was already logged.
             let _ = thread.join();
         }
@@ -157,7 +159,7 @@ pub(super) struct Appender {
     pub(super) compaction: Option<Compaction>,
     /// Whether a record was deleted or a segment sealed since the last search for a segment to
     /// compact.
-    pub(super) look_for_victims: bool,
+    pub(super) should_find_victim: bool,
     next_segment: u64,
     /// The format version of new segments.
     version: Version,
@@ -174,8 +176,8 @@ enum Effect {
         packed: Packed,
         done: Option<oneshot::Sender<Result<(), StoreError>>>,
     },
-    Bury {
-        grave: Option<DeletedRecord>,
+    Delete {
+        tombstone_range: Option<DeletedRecord>,
         done: Option<oneshot::Sender<Result<Deleted, StoreError>>>,
     },
     Note(oneshot::Sender<Result<(), StoreError>>),
@@ -184,7 +186,7 @@ enum Effect {
 struct DeletedRecord {
     id: FragmentId,
     was: Packed,
-    grave: TombstoneRange,
+    tombstone_range: TombstoneRange,
 }
 
 impl Appender {
@@ -203,7 +205,7 @@ impl Appender {
             segments,
             active: None,
             compaction: None,
-            look_for_victims: true,
+            should_find_victim: true,
             next_segment,
             commit_delay: CommitDelay::default(),
             buffer: Batch::default(),
@@ -281,9 +283,9 @@ impl Appender {
         for note in &notes {
             self.buffer.add_note(self.next_place(), note);
         }
-        let mut buried = HashSet::new();
+        let mut deleted = HashSet::new();
         let effects = admitted.into_iter();
-        let effects = effects.filter_map(|job| self.encode(job, &mut buried));
+        let effects = effects.filter_map(|job| self.encode(job, &mut deleted));
         Some((notes, effects.collect()))
     }
 
@@ -291,14 +293,14 @@ impl Appender {
         match job {
             Job::Put(put, _) => {
                 self.core.health.check_writable()?;
-                self.core.check_room(put.header.len())
+                self.core.check_space(put.header.len())
             }
             Job::Delete(..) | Job::Note(..) => self.core.health.check_deletable(),
         }
     }
 
     /// Encodes a job into the buffer. Returns `None` if the job was rejected.
-    fn encode(&mut self, job: Job, buried: &mut HashSet<FragmentId>) -> Option<Effect> {
+    fn encode(&mut self, job: Job, deleted: &mut HashSet<FragmentId>) -> Option<Effect> {
         Some(match job {
             Job::Put(put, done) => {
                 let place = self.next_place();
@@ -326,10 +328,10 @@ impl Appender {
                 };
                 // A second delete of the same fragment in a batch waits for the same sync and
                 // reports `Absent`.
-                let was = was.filter(|_| buried.insert(id.clone()));
-                let grave = was.map(|was| self.bury(id, was));
-                Effect::Bury {
-                    grave,
+                let was = was.filter(|_| deleted.insert(id.clone()));
+                let tombstone_range = was.map(|was| self.encode_delete(id, was));
+                Effect::Delete {
+                    tombstone_range,
                     done: Some(done),
                 }
             }
@@ -346,7 +348,7 @@ impl Appender {
         })
     }
 
-    fn bury(&mut self, id: FragmentId, was: Packed) -> DeletedRecord {
+    fn encode_delete(&mut self, id: FragmentId, was: Packed) -> DeletedRecord {
         let place = self.next_place();
         let (oldest, newest) = (was.oldest, was.at.segment);
         let tombstone = Tombstone {
@@ -356,12 +358,20 @@ impl Appender {
             newest,
             killed_len: was.len,
         };
-        let grave = self.add_tombstone(place, &tombstone);
-        DeletedRecord { id, was, grave }
+        let tombstone_range = self.add_tombstone(place, &tombstone);
+        DeletedRecord {
+            id,
+            was,
+            tombstone_range,
+        }
     }
 
     /// Puts a tombstone into the buffer.
-    pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) -> TombstoneRange {
+    pub(super) fn add_tombstone(
+        &mut self,
+        place: DriveLocation,
+        tombstone: &Tombstone,
+    ) -> TombstoneRange {
         self.buffer.add_tombstone(place, tombstone);
         TombstoneRange {
             oldest: tombstone.oldest,
@@ -370,13 +380,13 @@ impl Appender {
     }
 
     /// Returns the position that the next buffered record will have.
-    pub(super) fn next_place(&self) -> Place {
+    pub(super) fn next_place(&self) -> DriveLocation {
         let active = self
             .active
             .as_ref()
             .expect("a batch is made only for an active segment");
         let offset = active.tail + self.buffer.len() as u64;
-        Place {
+        DriveLocation {
             at: Position {
                 segment: active.segment,
                 offset,
@@ -422,7 +432,7 @@ impl Appender {
                 source: error,
             };
             let error = self.core.fail(failure);
-            self.take_back();
+            self.truncate_failed_batch();
             return Err(error);
         }
         before_sync();
@@ -449,7 +459,7 @@ impl Appender {
 
     /// Truncates a partially written batch, such as after ENOSPC. Otherwise a later scan could
     /// resurrect a fragment whose write failed and that the caller then deleted.
-    fn take_back(&mut self) {
+    fn truncate_failed_batch(&mut self) {
         let Some(active) = &mut self.active else {
             return;
         };
@@ -476,23 +486,26 @@ impl Appender {
                 let _ = done.map(|done| done.send(Ok(())));
             }
             Effect::Note(done) => drop(done.send(Ok(()))),
-            Effect::Bury { grave: None, done } => {
-                let _ = done.map(|done| done.send(Ok(Deleted::Absent)));
-            }
-            Effect::Bury {
-                grave: Some(buried),
+            Effect::Delete {
+                tombstone_range: None,
                 done,
             } => {
-                self.core.index.remove_packed(buried.id);
-                self.free_pages(buried.was);
-                if let Some(segment) = self.segments.get_mut(&buried.was.at.segment) {
-                    segment.remove_live(buried.was.len);
-                    self.look_for_victims |= segment.is_mostly_dead();
+                let _ = done.map(|done| done.send(Ok(Deleted::Absent)));
+            }
+            Effect::Delete {
+                tombstone_range: Some(deleted),
+                done,
+            } => {
+                self.core.index.remove_packed(deleted.id);
+                self.free_pages(deleted.was);
+                if let Some(segment) = self.segments.get_mut(&deleted.was.at.segment) {
+                    segment.remove_live(deleted.was.len);
+                    self.should_find_victim |= segment.is_mostly_dead();
                 }
                 if let Some(active) = &self.active
                     && let Some(segment) = self.segments.get_mut(&active.segment)
                 {
-                    segment.graves.add(buried.grave);
+                    segment.tombstones.add(deleted.tombstone_range);
                 }
                 self.core.counters.deletes.one();
                 let _ = done.map(|done| done.send(Ok(Deleted::Removed)));
@@ -537,7 +550,7 @@ impl Appender {
         }
         self.seal();
         self.core.health.check_deletable()?;
-        self.look_for_victims = true;
+        self.should_find_victim = true;
         let active = (self.make_segment()).map_err(|failure| self.core.fail(failure))?;
         self.segments.insert(
             active.segment,
@@ -585,7 +598,7 @@ impl Effect {
                 drop(done.map(|done| done.send(Err(error))));
             }
             Self::Note(done) => drop(done.send(Err(error))),
-            Self::Bury { done, .. } => drop(done.map(|done| done.send(Err(error)))),
+            Self::Delete { done, .. } => drop(done.map(|done| done.send(Err(error)))),
         }
     }
 }
@@ -599,8 +612,11 @@ fn acknowledge_early(effects: &mut [Effect]) {
         match effect {
             Effect::Put { done, .. } => drop(done.take().map(|done| done.send(Ok(())))),
             Effect::Note(_) => {}
-            Effect::Bury { grave, done } => {
-                let found = if grave.is_some() {
+            Effect::Delete {
+                tombstone_range,
+                done,
+            } => {
+                let found = if tombstone_range.is_some() {
                     Deleted::Removed
                 } else {
                     Deleted::Absent

@@ -64,11 +64,11 @@ pub(super) fn open(
     config: &DriveConfig,
     drive: &LocalDrive,
 ) -> Result<Running, Absent> {
-    let place = disk.place();
-    let volume = identity::attach(disk, &place)?;
+    let location = disk.place();
+    let volume = identity::attach(disk, &location)?;
     check_identity(
         &*volume,
-        &place,
+        &location,
         DriveIdentity {
             cluster,
             drive: config.id,
@@ -79,14 +79,14 @@ pub(super) fn open(
     }
     let lock = volume.lock(IDENTITY).map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => {
-            Absent::faulty(format!("{place} is in use by another process"))
+            Absent::faulty(format!("{location} is in use by another process"))
         }
         _ => Absent::faulty(format!(
-            "{place}: its identity file can't be locked: {error}"
+            "{location}: its identity file can't be locked: {error}"
         )),
     })?;
     let stamp = volume.stamp(IDENTITY).map_err(|error| {
-        Absent::faulty(format!("{place}: can't use its identity file: {error}"))
+        Absent::faulty(format!("{location}: can't use its identity file: {error}"))
     })?;
     let tree = Arc::new(Tree::new(volume, Arc::clone(&drive.counters)));
     // A drive that can't be written can still be read.
@@ -102,10 +102,10 @@ pub(super) fn open(
         let reason = match unusable {
             Unusable::Failed(failure) => {
                 drive.health.note(&failure, &drive.counters);
-                format!("{place} can't be read: {failure}")
+                format!("{location} can't be read: {failure}")
             }
             Unusable::Newer { name, version } => format!(
-                "{place}: segment {name} has format version {version}, which is newer than this \
+                "{location}: segment {name} has format version {version}, which is newer than this \
                  program"
             ),
         };
@@ -132,17 +132,22 @@ pub(super) fn open(
         large_writers: AtomicU64::new(0),
         seek_time: SeekTime::default(),
     });
-    let log = Log::start(Arc::clone(&core), recovered)
-        .map_err(|error| Absent::faulty(format!("{place}: can't start its log thread: {error}")))?;
+    let log = Log::start(Arc::clone(&core), recovered).map_err(|error| {
+        Absent::faulty(format!("{location}: can't start its log thread: {error}"))
+    })?;
     Ok(Running { core, log })
 }
 
-fn check_identity(volume: &dyn Volume, place: &str, expected: DriveIdentity) -> Result<(), Absent> {
-    let found = identity::read_from(volume, place)?;
+fn check_identity(
+    volume: &dyn Volume,
+    location: &str,
+    expected: DriveIdentity,
+) -> Result<(), Absent> {
+    let found = identity::read_from(volume, location)?;
     if found == expected || mutant::active(Mutant::SkipIdentity) {
         return Ok(());
     }
-    let whose = if found.cluster == expected.cluster {
+    let mismatch = if found.cluster == expected.cluster {
         format!("is drive {}, not {}", found.drive, expected.drive)
     } else {
         format!(
@@ -150,7 +155,7 @@ fn check_identity(volume: &dyn Volume, place: &str, expected: DriveIdentity) -> 
             found.cluster, expected.cluster
         )
     };
-    Err(Absent::faulty(format!("foreign: {place} {whose}")))
+    Err(Absent::faulty(format!("foreign: {location} {mismatch}")))
 }
 
 /// Removes unpublished files from the staging folder, and makes published files durable.

@@ -21,16 +21,16 @@ use tokio::sync::watch;
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 /// Bytes that even a slow, busy disk writes per second. The timeout grows with the unsynced bytes
 /// at this rate, because a sync writes them all and other calls wait for it.
-const WRITTEN_IN_A_SECOND: u64 = 16 << 20;
+const MIN_WRITE_RATE: u64 = 16 << 20;
 /// The maximum extension of the timeout. Much of the unsynced data has already been written back.
-const LONGEST_WRITING: Duration = Duration::from_secs(270);
+const MAX_TIMEOUT_EXTENSION: Duration = Duration::from_secs(270);
 
 /// The outstanding disk calls of one drive.
 pub(crate) struct Outstanding {
     calls: Mutex<Calls>,
     unsynced_bytes: AtomicU64,
     /// The reason while the drive is unresponsive.
-    silence: watch::Sender<Option<String>>,
+    unresponsive: watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
@@ -39,7 +39,7 @@ struct Calls {
     now: Duration,
     next: u64,
     /// The running calls, oldest first.
-    under_way: Vec<Call>,
+    running: Vec<Call>,
 }
 
 struct Call {
@@ -49,8 +49,8 @@ struct Call {
 }
 
 /// A guard that keeps a call registered until it is dropped.
-pub(super) struct UnderWay<'o> {
-    of: &'o Outstanding,
+pub(super) struct CallGuard<'o> {
+    tracker: &'o Outstanding,
     number: u64,
 }
 
@@ -59,23 +59,26 @@ impl Default for Outstanding {
         Self {
             calls: Mutex::default(),
             unsynced_bytes: AtomicU64::new(0),
-            silence: watch::Sender::new(None),
+            unresponsive: watch::Sender::new(None),
         }
     }
 }
 
 impl Outstanding {
     /// Registers a call. `what` describes it in messages.
-    pub(super) fn begin(&self, what: &'static str) -> UnderWay<'_> {
+    pub(super) fn begin(&self, what: &'static str) -> CallGuard<'_> {
         let mut calls = self.calls.lock();
         let (number, begun) = (calls.next, calls.now);
         calls.next += 1;
-        calls.under_way.push(Call {
+        calls.running.push(Call {
             number,
             what,
             begun,
         });
-        UnderWay { of: self, number }
+        CallGuard {
+            tracker: self,
+            number,
+        }
     }
 
     /// Returns the total number of calls started.
@@ -87,7 +90,7 @@ impl Outstanding {
     pub(super) fn pass(&self, time: Duration) {
         let mut calls = self.calls.lock();
         calls.now += time;
-        self.judge(&calls);
+        self.check_timeout(&calls);
     }
 
     /// Returns the age of the oldest running call.
@@ -106,20 +109,20 @@ impl Outstanding {
     }
 
     fn limit(&self) -> Duration {
-        let seconds = self.unsynced_bytes.load(Ordering::Relaxed) / WRITTEN_IN_A_SECOND;
-        LIMIT + Duration::from_secs(seconds).min(LONGEST_WRITING)
+        let seconds = self.unsynced_bytes.load(Ordering::Relaxed) / MIN_WRITE_RATE;
+        LIMIT + Duration::from_secs(seconds).min(MAX_TIMEOUT_EXTENSION)
     }
 
     /// Updates whether the drive is unresponsive. The caller holds the lock on `calls`.
-    fn judge(&self, calls: &Calls) {
+    fn check_timeout(&self, calls: &Calls) {
         let is_overdue = calls.oldest() > self.limit() && !mutant::active(Mutant::TrustHanging);
-        let call = calls.under_way.first().filter(|_| is_overdue);
-        self.silence.send_if_modified(|silence| {
+        let call = calls.running.first().filter(|_| is_overdue);
+        self.unresponsive.send_if_modified(|reason| {
             // Keep the reason constant while the drive is unresponsive, because it is compared to
             // detect changes.
-            let changes = silence.is_some() != call.is_some();
+            let changes = reason.is_some() != call.is_some();
             if changes {
-                *silence = call.map(|call| {
+                *reason = call.map(|call| {
                     let (what, seconds) = (call.what, LIMIT.as_secs());
                     format!("its disk has not responded for more than {seconds} s ({what})")
                 });
@@ -128,45 +131,45 @@ impl Outstanding {
         });
     }
 
-    pub(super) fn is_silent(&self) -> bool {
-        self.silence.borrow().is_some()
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.unresponsive.borrow().is_some()
     }
 
     /// Returns the reason if the drive is unresponsive.
-    pub(super) fn silence(&self) -> Option<String> {
-        self.silence.borrow().clone()
+    pub(super) fn unresponsive_reason(&self) -> Option<String> {
+        self.unresponsive.borrow().clone()
     }
 
     /// Awaits `work`, or returns `None` as soon as the drive is unresponsive. Tasks that `work`
     /// started on other threads continue.
-    pub(super) async fn unless_silent<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut silence = self.silence.subscribe();
-        let silent = async move {
+    pub(super) async fn unless_unresponsive<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut reason = self.unresponsive.subscribe();
+        let unresponsive = async move {
             // The sender lives as long as `self`.
-            let _ = silence.wait_for(Option::is_some).await;
+            let _ = reason.wait_for(Option::is_some).await;
         };
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = silent => None,
+            () = unresponsive => None,
         }
     }
 }
 
 impl Calls {
     fn oldest(&self) -> Duration {
-        let first = self.under_way.first();
+        let first = self.running.first();
         first.map_or(Duration::ZERO, |call| self.now.saturating_sub(call.begun))
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
-        let mut calls = self.of.calls.lock();
+        let mut calls = self.tracker.calls.lock();
         // The list is short: at most one call per thread of this drive.
-        calls.under_way.retain(|call| call.number != self.number);
-        if self.of.is_silent() {
-            self.of.judge(&calls);
+        calls.running.retain(|call| call.number != self.number);
+        if self.tracker.is_unresponsive() {
+            self.tracker.check_timeout(&calls);
         }
     }
 }
@@ -181,21 +184,21 @@ mod tests {
     fn a_call_that_does_not_return_makes_the_drive_silent_until_it_does() {
         let calls = Outstanding::default();
         calls.pass(LIMIT * 10);
-        assert!(!calls.is_silent(), "nothing is asked of it");
+        assert!(!calls.is_unresponsive(), "nothing is asked of it");
         let first = calls.begin("a write");
         calls.pass(LIMIT);
-        assert!(!calls.is_silent());
+        assert!(!calls.is_unresponsive());
         let second = calls.begin("a read");
         calls.pass(SECOND);
-        let reason = calls.silence().expect("the first is overdue");
+        let reason = calls.unresponsive_reason().expect("the first is overdue");
         assert!(reason.contains("(a write)"), "{reason}");
         drop(first);
-        assert!(!calls.is_silent(), "the second is not overdue");
+        assert!(!calls.is_unresponsive(), "the second is not overdue");
         calls.pass(LIMIT);
-        let reason = calls.silence().expect("now it is");
+        let reason = calls.unresponsive_reason().expect("now it is");
         assert!(reason.contains("(a read)"), "{reason}");
         drop(second);
-        assert!(!calls.is_silent());
+        assert!(!calls.is_unresponsive());
     }
 
     #[test]
@@ -205,7 +208,7 @@ mod tests {
         for _ in 0..100 {
             calls.pass(LIMIT / 2);
             last = calls.begin("a sync");
-            assert!(!calls.is_silent());
+            assert!(!calls.is_unresponsive());
         }
         drop(last);
     }
@@ -213,32 +216,32 @@ mod tests {
     #[test]
     fn a_sync_may_take_longer_by_what_it_has_to_write() {
         let calls = Outstanding::default();
-        let written = 60 * WRITTEN_IN_A_SECOND;
+        let written = 60 * MIN_WRITE_RATE;
         calls.add_unsynced(written);
         let sync = calls.begin("a sync");
         calls.pass(LIMIT + 60 * SECOND);
-        assert!(!calls.is_silent(), "it may still be writing");
+        assert!(!calls.is_unresponsive(), "it may still be writing");
         calls.pass(SECOND);
-        assert!(calls.is_silent());
+        assert!(calls.is_unresponsive());
         drop(sync);
         calls.forget_unsynced(written);
 
         // The timeout is bounded regardless of how much was written.
         calls.add_unsynced(u64::MAX / 2);
         let sync = calls.begin("a sync");
-        calls.pass(LIMIT + LONGEST_WRITING);
-        assert!(!calls.is_silent());
+        calls.pass(LIMIT + MAX_TIMEOUT_EXTENSION);
+        assert!(!calls.is_unresponsive());
         calls.pass(SECOND);
-        assert!(calls.is_silent());
+        assert!(calls.is_unresponsive());
         drop(sync);
     }
 
     #[tokio::test]
     async fn who_waits_for_a_silent_drive_is_let_go() {
         let calls = Outstanding::default();
-        assert_eq!(calls.unless_silent(async { 7 }).await, Some(7));
+        assert_eq!(calls.unless_unresponsive(async { 7 }).await, Some(7));
         let _call = calls.begin("a read");
-        let waiting = calls.unless_silent(std::future::pending::<()>());
+        let waiting = calls.unless_unresponsive(std::future::pending::<()>());
         let ((), let_go) = tokio::join!(async { calls.pass(LIMIT + SECOND) }, waiting);
         assert_eq!(let_go, None);
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_types::FragmentId;
 
-use super::health::{Health, is_the_disks_fault};
+use super::health::{Health, is_disk_fault};
 use super::index::{self, Index, IndexWriter, Owner, Packed, Slot, WriteError};
 use super::scan::{self, Unusable};
 use super::usage::{self, Segment, TombstoneRange};
@@ -39,7 +39,7 @@ enum Unused {
 
 impl From<Failure> for Unused {
     fn from(failure: Failure) -> Self {
-        match is_the_disks_fault(&failure) {
+        match is_disk_fault(&failure) {
             true => Self::Stale(failure.to_string()),
             false => Self::Unusable(Unusable::Failed(failure)),
         }
@@ -69,7 +69,7 @@ pub(super) fn recover(
     health.set_index_damaged(false);
     owner.tree.counters.bad_records.set(replay.damaged);
     let mut segments = replay.segments;
-    usage::drop_idle_graves(&mut segments, None);
+    usage::drop_unneeded_tombstones(&mut segments, None);
     Ok(Recovered {
         writer: replay.writer,
         segments,
@@ -295,7 +295,7 @@ impl<'r> Replay<'r> {
     fn tombstone(&mut self, tombstone: Tombstone, at: Position) -> Result<(), Failure> {
         let (oldest, newest) = (tombstone.oldest, tombstone.newest);
         if let Some(segment) = self.segments.get_mut(&at.segment) {
-            segment.graves.add(TombstoneRange { oldest, newest });
+            segment.tombstones.add(TombstoneRange { oldest, newest });
         }
         if let Some((segment, len)) = self.killed_by(&tombstone, at)? {
             self.remove_live(segment, len);

@@ -83,9 +83,9 @@ async fn ask<T>(
     job: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Job,
 ) -> Result<T, StoreError> {
     let (done, answer) = oneshot::channel();
-    let sent = core.health.unless_silent(log.send(job(done))).await?;
+    let sent = core.health.unless_unresponsive(log.send(job(done))).await?;
     sent.map_err(|_| core.health.stopped())?;
-    let answer = core.health.unless_silent(answer).await?;
+    let answer = core.health.unless_unresponsive(answer).await?;
     answer.unwrap_or_else(|_| Err(core.health.stopped()))
 }
 
@@ -143,7 +143,7 @@ fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, Stor
         }
     }
     core.check_in_place()?;
-    core.health.note_damage(id);
+    core.health.record_damage(id);
     Err(core.not_found(id))
 }
 
@@ -201,7 +201,7 @@ pub(super) fn read(
         return Err(core.corrupt(&header.id, "its record in the segment is a tombstone"));
     };
     if !checksum::is_same(found, header) {
-        return Err(core.another(&header.id, "record", found));
+        return Err(core.header_mismatch(&header.id, "record", found));
     }
     let Some(table) = table.get(first as usize..(first + count) as usize) else {
         return Err(StoreError::Contract(
@@ -240,7 +240,7 @@ pub(super) fn stat(
         Body::Put { header, .. } if header.id == *id || mutant::active(Mutant::SkipIdentity) => {
             Ok(header)
         }
-        Body::Put { header, .. } => Err(core.another(id, "record", &header)),
+        Body::Put { header, .. } => Err(core.header_mismatch(id, "record", &header)),
         Body::Tombstone(_) | Body::Note(_) => {
             Err(core.corrupt(id, "its record in the segment is a tombstone"))
         }

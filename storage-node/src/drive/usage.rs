@@ -19,7 +19,7 @@ pub(crate) struct Segment {
     pub(crate) generation: Option<u64>,
     pub(crate) live_bytes: u64,
     pub(crate) live_records: u64,
-    pub(crate) graves: TombstoneSample,
+    pub(crate) tombstones: TombstoneSample,
     /// The segment belongs to another drive and is never modified.
     pub(crate) is_foreign: bool,
     /// Part of the segment was unreadable or corrupt when it was indexed, so the index may lack
@@ -53,13 +53,13 @@ pub(crate) struct TombstoneSample {
 }
 
 impl TombstoneSample {
-    pub(crate) fn add(&mut self, grave: TombstoneRange) {
+    pub(crate) fn add(&mut self, tombstone_range: TombstoneRange) {
         let stride = (self.count / SAMPLE + 1).next_power_of_two();
         if self.count.is_multiple_of(stride) {
             if self.sample.len() as u64 == SAMPLE {
                 self.sample = self.sample.iter().copied().step_by(2).collect();
             }
-            self.sample.push(grave);
+            self.sample.push(tombstone_range);
         }
         self.count += 1;
     }
@@ -83,7 +83,7 @@ impl Segment {
             generation,
             live_bytes: 0,
             live_records: 0,
-            graves: TombstoneSample::default(),
+            tombstones: TombstoneSample::default(),
             is_foreign: false,
             is_damaged: false,
             pinned: false,
@@ -109,7 +109,7 @@ impl Segment {
 
     /// Estimates how many bytes a compaction would have to copy.
     pub(super) fn kept_bytes(&self) -> u64 {
-        self.live_bytes + self.graves.estimated_bytes()
+        self.live_bytes + self.tombstones.estimated_bytes()
     }
 
     pub(super) fn is_mostly_dead(&self) -> bool {
@@ -118,23 +118,28 @@ impl Segment {
 
     /// Whether it is certain that none of its records is needed.
     pub(super) fn is_dead(&self) -> bool {
-        self.kept_bytes() == 0 && self.graves.count == self.graves.sample.len() as u64
+        self.kept_bytes() == 0 && self.tombstones.count == self.tombstones.sample.len() as u64
     }
 }
 
 /// Marks sampled tombstones as unneeded if all their segments are gone. With `removed`, checks only
 /// the tombstones whose range includes that segment.
-pub(super) fn drop_idle_graves(segments: &mut BTreeMap<u64, Segment>, removed: Option<u64>) {
+pub(super) fn drop_unneeded_tombstones(
+    segments: &mut BTreeMap<u64, Segment>,
+    removed: Option<u64>,
+) {
     let numbers: Vec<u64> = segments.keys().copied().collect();
-    let is_idle = |grave: &TombstoneRange| {
-        let range = grave.oldest..=grave.newest;
+    let is_idle = |tombstone_range: &TombstoneRange| {
+        let range = tombstone_range.oldest..=tombstone_range.newest;
         removed.is_none_or(|removed| range.contains(&removed))
-            && (numbers.get(numbers.partition_point(|number| *number < grave.oldest)))
+            && (numbers.get(numbers.partition_point(|number| *number < tombstone_range.oldest)))
                 .is_none_or(|number| !range.contains(number))
     };
-    let sampled = segments.values_mut().flat_map(|it| &mut it.graves.sample);
-    for grave in sampled.filter(|grave| is_idle(grave)) {
-        *grave = TombstoneRange::IDLE;
+    let sampled = segments
+        .values_mut()
+        .flat_map(|it| &mut it.tombstones.sample);
+    for tombstone_range in sampled.filter(|tombstone_range| is_idle(tombstone_range)) {
+        *tombstone_range = TombstoneRange::IDLE;
     }
 }
 
@@ -147,14 +152,14 @@ mod tests {
         let mut segment = Segment::new(0, None, None);
         for number in 0..1024 {
             let (oldest, newest) = (1 + number / 512, 1 + number / 512);
-            segment.graves.add(TombstoneRange { oldest, newest });
-            assert!(segment.graves.sample.len() as u64 <= SAMPLE);
+            segment.tombstones.add(TombstoneRange { oldest, newest });
+            assert!(segment.tombstones.sample.len() as u64 <= SAMPLE);
         }
         let mut segments = BTreeMap::from([(2, Segment::new(0, None, None)), (3, segment)]);
-        drop_idle_graves(&mut segments, None);
+        drop_unneeded_tombstones(&mut segments, None);
         assert_eq!(segments[&3].kept_bytes(), 512 * TOMBSTONE_RECORD_LEN as u64);
         segments.remove(&2);
-        drop_idle_graves(&mut segments, Some(2));
+        drop_unneeded_tombstones(&mut segments, Some(2));
         assert_eq!(segments[&3].kept_bytes(), 0);
         assert!(!segments[&3].is_dead());
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use holdfast_types::{DriveId, FragmentHeader, FragmentId, StoreError};
 
-use super::health::{Health, is_the_disks_fault};
+use super::health::{Health, is_disk_fault};
 use super::index::Slot;
 use super::lanes::on_thread;
 use super::{LocalDrive, large};
@@ -103,7 +103,7 @@ impl LocalDrive {
             StoreError::Io { source, .. } if self.health.check_readable().is_ok() => {
                 let failure = source.get_ref().and_then(|e| e.downcast_ref::<Failure>());
                 match failure {
-                    Some(failure) if is_the_disks_fault(failure) => Ok(Looked::Corrupt),
+                    Some(failure) if is_disk_fault(failure) => Ok(Looked::Corrupt),
                     _ => Err(error),
                 }
             }
@@ -113,7 +113,7 @@ impl LocalDrive {
 
     /// Records damage that the scrub found. Unlike a read, it also counts a fragment that can't be read.
     pub(crate) fn note_corrupt(&self, id: &FragmentId) {
-        self.health.note_damage(id);
+        self.health.record_damage(id);
     }
 
     /// Counts a fragment that was verified completely or found bad.

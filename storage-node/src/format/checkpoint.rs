@@ -77,10 +77,10 @@ pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<
             &[*number, segment.len, version, flags, generation],
         );
         add(&mut out, &[segment.live_bytes, segment.live_records]);
-        let TombstoneSample { count, sample } = &segment.graves;
+        let TombstoneSample { count, sample } = &segment.tombstones;
         add(&mut out, &[*count, sample.len() as u64]);
-        for grave in sample {
-            add(&mut out, &[grave.oldest, grave.newest]);
+        for tombstone_range in sample {
+            add(&mut out, &[tombstone_range.oldest, tombstone_range.newest]);
         }
     }
     add(&mut out, &[it.changing.len() as u64]);
@@ -145,11 +145,11 @@ impl<'b> Words<'b> {
         segment.is_foreign = flags & FOREIGN != 0;
         segment.is_damaged = flags & DAMAGED != 0;
         (segment.live_bytes, segment.live_records) = (self.next()?, self.next()?);
-        segment.graves.count = self.next()?;
+        segment.tombstones.count = self.next()?;
         for _ in 0..self.next()? {
             let (oldest, newest) = (self.next()?, self.next()?);
             segment
-                .graves
+                .tombstones
                 .sample
                 .push(TombstoneRange { oldest, newest });
         }
@@ -178,7 +178,7 @@ mod tests {
         let mut segment = Segment::new(8192, Some(Version::V2), Some(6));
         segment.add_live(200);
         let (oldest, newest) = (1, 2);
-        segment.graves.add(TombstoneRange { oldest, newest });
+        segment.tombstones.add(TombstoneRange { oldest, newest });
         let segments = BTreeMap::from([(8, Segment::foreign(10)), (9, segment)]);
         let bytes = encode(&checkpoint, &segments);
         assert_eq!(decode(&bytes), Some((checkpoint, segments)));

@@ -49,8 +49,9 @@ impl LocalStore {
                 }
             }
             let late = drives.iter().filter(|drive| !is_open.contains(&drive.id()));
-            let (silent, busy): (Vec<_>, Vec<_>) =
-                late.partition(|drive| drive.is_silent() || timeouts::is_silent(&drive.place()));
+            let (silent, busy): (Vec<_>, Vec<_>) = late.partition(|drive| {
+                drive.is_unresponsive() || timeouts::is_unresponsive(&drive.place())
+            });
             // Keep waiting if most drives are unresponsive: the machine is probably busy, and the
             // store can't work without them.
             if busy.is_empty() && silent.len() * 2 <= drives.len() {

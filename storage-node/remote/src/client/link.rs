@@ -46,7 +46,7 @@ use crate::server::EPOCH;
 pub struct Unreached {
     node: String,
     address: String,
-    why: String,
+    reason: String,
 }
 
 /// The connections to one node and its observed state.
@@ -74,12 +74,12 @@ struct Silence {
 impl Silence {
     /// Whether enough polls have failed since `before` for the node to count as offline.
     fn is_away_since(self, before: Self) -> bool {
-        let heard_then = if self.row == before.row {
+        let count_before = if self.row == before.row {
             before.looks
         } else {
             0
         };
-        self.looks >= heard_then.saturating_add(FAILURES)
+        self.looks >= count_before.saturating_add(FAILURES)
     }
 }
 
@@ -91,7 +91,7 @@ struct Seen {
     round_trips: RoundTrips,
     /// Number of failed polls since the last successful one, and the last error.
     failed: u32,
-    why: String,
+    reason: String,
 }
 
 /// A reading of a node's own clock.
@@ -105,11 +105,11 @@ struct NodeClock {
 }
 
 impl NodeClock {
-    fn of(view: &NodeView, asked: Instant) -> Self {
+    fn of(view: &NodeView, started: Instant) -> Self {
         Self {
             session: view.session,
             running_ms: view.running_ms,
-            asked,
+            asked: started,
             heard: Instant::now(),
         }
     }
@@ -138,8 +138,8 @@ impl Link {
     fn pools(&self) -> Result<Arc<Pools>, Unreached> {
         let generation = self.peers.generation();
         let mut pool = self.pool.lock();
-        if let Some((made_under, pool)) = &*pool
-            && *made_under == generation
+        if let Some((pool_generation, pool)) = &*pool
+            && *pool_generation == generation
         {
             return Ok(Arc::clone(pool));
         }
@@ -150,8 +150,8 @@ impl Link {
             wire,
             authority: address.authority.clone(),
         };
-        let made = Arc::new(Pools::new(&connector));
-        Ok(Arc::clone(&pool.insert((generation, made)).1))
+        let pools = Arc::new(Pools::new(&connector));
+        Ok(Arc::clone(&pool.insert((generation, pools)).1))
     }
 
     fn use_epoch(&self, epoch: Epoch) {
@@ -171,42 +171,48 @@ impl Link {
     pub(super) async fn look(&self) {
         let pools = self.pools().inspect(|it| it.reads.close_idle(IDLE_TIMEOUT));
         let received_bytes = || pools.as_ref().map_or(0, |it| it.reads.received_bytes());
-        let (asked, received_before) = (Instant::now(), received_bytes());
-        let answer = self.ask_view().await;
-        let mut seen = self.seen.lock();
-        match answer {
+        let (started, received_before) = (Instant::now(), received_bytes());
+        let response = self.ask_view().await;
+        let mut state = self.seen.lock();
+        match response {
             Ok(view) => {
-                seen.round_trips.record(asked.elapsed(), received_bytes());
+                state
+                    .round_trips
+                    .record(started.elapsed(), received_bytes());
                 if let Ok(pools) = &pools
-                    && seen.round_trips.is_far()
+                    && state.round_trips.is_far()
                 {
                     pools.reads.keep_ready();
                 }
-                *seen = Seen {
-                    round_trips: std::mem::take(&mut seen.round_trips),
-                    clock: Some(NodeClock::of(&view, asked)),
+                *state = Seen {
+                    round_trips: std::mem::take(&mut state.round_trips),
+                    clock: Some(NodeClock::of(&view, started)),
                     view: Some(Arc::new(view)),
                     ..Seen::default()
                 };
-                self.silence.send_if_modified(|silence| {
-                    let was_silent = silence.looks > 0;
-                    if was_silent {
-                        let row = silence.row + 1;
-                        *silence = Silence { row, looks: 0 };
+                self.silence.send_if_modified(|failed_polls| {
+                    let had_failed = failed_polls.looks > 0;
+                    if had_failed {
+                        let series = failed_polls.row + 1;
+                        *failed_polls = Silence {
+                            row: series,
+                            looks: 0,
+                        };
                     }
-                    was_silent
+                    had_failed
                 });
             }
             // A saturated link delays the response, but a node whose blocks still arrive is not
             // offline.
-            Err(_) if asked.elapsed() >= LOOK_DEADLINE && received_bytes() > received_before => {
-                seen.failed = seen.failed.max(1);
+            Err(_) if started.elapsed() >= LOOK_DEADLINE && received_bytes() > received_before => {
+                state.failed = state.failed.max(1);
             }
             Err(error) => {
-                self.silence
-                    .send_modify(|silence| silence.looks = silence.looks.saturating_add(1));
-                seen.failed = seen.failed.saturating_add(1);
-                seen.why = error.to_string();
+                self.silence.send_modify(|failed_polls| {
+                    failed_polls.looks = failed_polls.looks.saturating_add(1)
+                });
+                state.failed = state.failed.saturating_add(1);
+                state.reason = error.to_string();
             }
         }
     }
@@ -219,8 +225,8 @@ impl Link {
         let clock = match known {
             Some(clock) => clock,
             None => {
-                let asked = Instant::now();
-                NodeClock::of(&self.ask_view().await?, asked)
+                let started = Instant::now();
+                NodeClock::of(&self.ask_view().await?, started)
             }
         };
         headers.insert(SENT, clock.after(clock.asked.elapsed() + ROUNDED));
@@ -231,14 +237,14 @@ impl Link {
 
     /// Returns the node's latest status, or the reason why it counts as offline.
     pub(super) fn view(&self) -> Result<Arc<NodeView>, String> {
-        let seen = self.seen.lock();
-        match &seen.view {
-            Some(view) if seen.failed < FAILURES => Ok(Arc::clone(view)),
-            _ if seen.why.is_empty() => Err(format!(
+        let state = self.seen.lock();
+        match &state.view {
+            Some(view) if state.failed < FAILURES => Ok(Arc::clone(view)),
+            _ if state.reason.is_empty() => Err(format!(
                 "node {} has not been contacted yet",
                 self.member.name
             )),
-            _ => Err(seen.why.clone()),
+            _ => Err(state.reason.clone()),
         }
     }
 
@@ -249,19 +255,23 @@ impl Link {
 
     /// Whether the last poll was answered by the node process with this session id.
     pub(super) fn reaches_session(&self, session: u64) -> bool {
-        let seen = self.seen.lock();
-        seen.failed == 0 && seen.view.as_ref().is_some_and(|it| it.session == session)
+        let state = self.seen.lock();
+        state.failed == 0 && state.view.as_ref().is_some_and(|it| it.session == session)
     }
 
     /// Returns the round-trip measurements, or `None` while the node counts as offline.
     pub(super) fn round_trip(&self) -> Option<RoundTrip> {
-        let seen = self.seen.lock();
-        let shortest = seen.round_trips.shortest()?;
-        let NodeClock { asked, heard, .. } = seen.clock?;
-        (seen.failed < FAILURES).then(|| RoundTrip {
+        let state = self.seen.lock();
+        let shortest = state.round_trips.shortest()?;
+        let NodeClock {
+            asked: started,
+            heard: received_at,
+            ..
+        } = state.clock?;
+        (state.failed < FAILURES).then(|| RoundTrip {
             shortest,
-            queueing: (heard - asked).saturating_sub(shortest),
-            age: asked.elapsed(),
+            queueing: (received_at - started).saturating_sub(shortest),
+            age: started.elapsed(),
         })
     }
 
@@ -271,8 +281,8 @@ impl Link {
     }
 
     pub(super) async fn ask_view(&self) -> Result<NodeView, Unreached> {
-        let asked = timeout(LOOK_DEADLINE, self.read_json(&format!("node?{ASSESSES}"))).await;
-        let view: NodeView = asked.map_err(|_| self.silent(LOOK_DEADLINE))??;
+        let started = timeout(LOOK_DEADLINE, self.read_json(&format!("node?{ASSESSES}"))).await;
+        let view: NodeView = started.map_err(|_| self.timed_out(LOOK_DEADLINE))??;
         if !at_least(&view.version, OLDEST_PEER) {
             Err(self.unreached(format!(
                 "runs release {}, which is older than {OLDEST_PEER}: restart it with release {OURS}",
@@ -289,23 +299,26 @@ impl Link {
     }
 
     /// Sends `GET /v1/WHAT` and parses the JSON response.
-    pub(super) async fn read_json<T: DeserializeOwned>(&self, what: &str) -> Result<T, Unreached> {
-        let path = format!("/v{PROTOCOL}/{what}");
-        let answer = self.ask(Method::GET, &path, |_| {}, Sent::nothing()).await;
-        self.json(answer).await
+    pub(super) async fn read_json<T: DeserializeOwned>(
+        &self,
+        endpoint: &str,
+    ) -> Result<T, Unreached> {
+        let path = format!("/v{PROTOCOL}/{endpoint}");
+        let response = self.ask(Method::GET, &path, |_| {}, Sent::nothing()).await;
+        self.json(response).await
     }
 
     /// Sends `POST /v1/WHAT` with a JSON body and parses the JSON response.
     pub(super) async fn tell<T: DeserializeOwned>(
         &self,
-        what: &str,
+        endpoint: &str,
         message: &impl Serialize,
     ) -> Result<T, Unreached> {
         let message = serde_json::to_vec(message).expect("messages are maps with text keys");
-        let path = format!("/v{PROTOCOL}/{what}");
+        let path = format!("/v{PROTOCOL}/{endpoint}");
         let sent = Sent::Whole(message.into());
-        let answer = self.ask(Method::POST, &path, |_| {}, sent).await;
-        self.json(answer).await
+        let response = self.ask(Method::POST, &path, |_| {}, sent).await;
+        self.json(response).await
     }
 
     /// Lists a page of a drive's fragments.
@@ -315,8 +328,8 @@ impl Link {
         drive: DriveId,
     ) -> Result<Vec<String>, StoreError> {
         match self.ask(Method::GET, path, |_| {}, Sent::nothing()).await {
-            Ok(answer) => {
-                let ids = self.json(Ok(answer)).await;
+            Ok(response) => {
+                let ids = self.json(Ok(response)).await;
                 ids.map_err(|error| io_error(drive, error))
             }
             Err(RequestError::Failed(Failure::Unavailable { state, reason })) => {
@@ -337,9 +350,9 @@ impl Link {
 
     async fn json<T: DeserializeOwned>(
         &self,
-        answer: Result<Response<Incoming>, RequestError>,
+        response: Result<Response<Incoming>, RequestError>,
     ) -> Result<T, Unreached> {
-        let answer = answer.map_err(|error| match error {
+        let response = response.map_err(|error| match error {
             RequestError::Unreached(error) => error,
             RequestError::Failed(Failure::Invalid { message }) => {
                 self.unreached(format!("says: {message}"))
@@ -348,7 +361,7 @@ impl Link {
                 self.unreached(format!("refused the request: {failure:?}"))
             }
         })?;
-        let body = self.whole(answer.into_body()).await?;
+        let body = self.read_body(response.into_body()).await?;
         let read = serde_json::from_slice(&body);
         read.map_err(|error| self.unreached(format!("sent an invalid response: {error}")))
     }
@@ -361,9 +374,9 @@ impl Link {
         headers: impl FnOnce(&mut HeaderMap),
         body: Sent,
     ) -> Result<Response<Incoming>, RequestError> {
-        let asked = timeout(DEADLINE, self.ask_long(method, path, headers, body));
-        let late = |_| RequestError::Unreached(self.silent(DEADLINE));
-        asked.await.map_err(late)?
+        let started = timeout(DEADLINE, self.ask_long(method, path, headers, body));
+        let late = |_| RequestError::Unreached(self.timed_out(DEADLINE));
+        started.await.map_err(late)?
     }
 
     /// Sends a request without a timeout. The caller decides how long to wait.
@@ -384,12 +397,12 @@ impl Link {
             .pools()
             .map_err(RequestError::Unreached)?
             .for_path(path);
-        let answer = self.unless_silent(pool.request(request)).await?;
-        if answer.status().is_success() {
-            return Ok(answer);
+        let response = self.unless_unresponsive(pool.request(request)).await?;
+        if response.status().is_success() {
+            return Ok(response);
         }
-        let status = answer.status();
-        let body = self.whole(answer.into_body()).await;
+        let status = response.status();
+        let body = self.read_body(response.into_body()).await;
         Err(failure(status, &body.map_err(RequestError::Unreached)?))
     }
 
@@ -411,11 +424,11 @@ impl Link {
     ) -> Result<Option<Response<DirectBody>>, RequestError> {
         let head = self.signed(self.head(Method::GET, headers), path);
         let pool = Arc::clone(&self.pools().map_err(RequestError::Unreached)?.reads);
-        let response = timeout(DEADLINE, self.unless_silent(pool.get(&head))).await;
-        match response.map_err(|_| RequestError::Unreached(self.silent(DEADLINE)))?? {
+        let response = timeout(DEADLINE, self.unless_unresponsive(pool.get(&head))).await;
+        match response.map_err(|_| RequestError::Unreached(self.timed_out(DEADLINE)))?? {
             Some(mut response) if !response.status().is_success() => {
                 let mut body = vec![0; response.body().remaining_bytes().min(MAX_JSON_BYTES)];
-                self.unless_silent(response.body_mut().read_exact(&mut body))
+                self.unless_unresponsive(response.body_mut().read_exact(&mut body))
                     .await?;
                 Err(failure(response.status(), &body))
             }
@@ -445,29 +458,29 @@ impl Link {
         head
     }
 
-    async fn unless_silent<T, E: std::error::Error>(
+    async fn unless_unresponsive<T, E: std::error::Error>(
         &self,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, RequestError> {
-        let mut silence = self.silence.subscribe();
-        let before = *silence.borrow();
+        let mut failed_polls = self.silence.subscribe();
+        let before = *failed_polls.borrow();
         let response = tokio::select! {
-            response = request => response.map_err(|error| self.unreached(said_by(&error))),
-            _ = silence.wait_for(|now| now.is_away_since(before)) => {
+            response = request => response.map_err(|error| self.unreached(describe_cause(&error))),
+            _ = failed_polls.wait_for(|now| now.is_away_since(before)) => {
                 Err(self.unreached("has stopped responding"))
             }
         };
         response.map_err(RequestError::Unreached)
     }
 
-    async fn whole(&self, body: Incoming) -> Result<Bytes, Unreached> {
+    async fn read_body(&self, body: Incoming) -> Result<Bytes, Unreached> {
         let body = Limited::new(body, MAX_JSON_BYTES).collect().await;
         let body =
             body.map_err(|error| self.unreached(format!("closed the connection: {error}")))?;
         Ok(body.to_bytes())
     }
 
-    fn silent(&self, after: Duration) -> Unreached {
+    fn timed_out(&self, after: Duration) -> Unreached {
         self.unreached(format!("did not respond within {} s", after.as_secs()))
     }
 
@@ -475,7 +488,7 @@ impl Link {
         Unreached {
             node: self.member.name.clone(),
             address: self.member.address.to_string(),
-            why: why.to_string(),
+            reason: why.to_string(),
         }
     }
 }
@@ -486,7 +499,7 @@ fn failure(status: StatusCode, body: &[u8]) -> RequestError {
 }
 
 /// Describes the innermost cause of an error. The outer errors add no information.
-fn said_by(error: &dyn std::error::Error) -> String {
+fn describe_cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;

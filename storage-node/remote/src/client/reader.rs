@@ -46,8 +46,8 @@ pub(super) async fn read(
     });
     if let Some(response) = answered(request.await, drive, &header.id)? {
         let blocks = match response.headers().contains_key(STORED) {
-            true => take_stored(response.into_body(), header, numbers.clone()).await,
-            false => take_verified(response, header, numbers.clone())
+            true => read_stored(response.into_body(), header, numbers.clone()).await,
+            false => read_verified(response, header, numbers.clone())
                 .await
                 .map(Some),
         };
@@ -67,7 +67,7 @@ pub(super) async fn read(
 }
 
 /// Reads the stored checksums followed by their blocks. Returns `None` if any block does not match.
-async fn take_stored(
+async fn read_stored(
     mut body: DirectBody,
     header: &FragmentHeader,
     numbers: Range<u64>,
@@ -77,7 +77,7 @@ async fn take_stored(
     let stored = BlockChecksum::new(&header.id);
     let mut blocks = Vec::with_capacity(table.len());
     for (number, expected) in numbers.zip(table) {
-        let block = take(&mut body, header.block_len(number)).await?;
+        let block = read_block(&mut body, header.block_len(number)).await?;
         if !stored.holds(number, &block, u64::from_le_bytes(expected)) {
             return Ok(None);
         }
@@ -87,36 +87,36 @@ async fn take_stored(
 }
 
 /// Reads blocks that the node has verified, each preceded by its wire checksum.
-async fn take_verified(
+async fn read_verified(
     response: Response<DirectBody>,
     header: &FragmentHeader,
     numbers: Range<u64>,
 ) -> io::Result<Blocks> {
     let bad = bad_positions(response.headers());
     let (mut body, mut blocks) = (response.into_body(), Vec::new());
-    for (at, number) in (0..).zip(numbers) {
-        if bad.contains(&at) {
+    for (position, number) in (0..).zip(numbers) {
+        if bad.contains(&position) {
             blocks.push(None);
             continue;
         }
         let mut expected = [0; CHECKSUM_LEN];
         body.read_exact(&mut expected).await?;
-        let block = take(&mut body, header.block_len(number)).await?;
+        let block = read_block(&mut body, header.block_len(number)).await?;
         if checksum(number, &block) != expected[..] {
-            return Err(io::Error::other(FrameError::Changed(number)));
+            return Err(io::Error::other(FrameError::Corrupted(number)));
         }
         blocks.push(Some(block));
     }
     Ok(blocks)
 }
 
-async fn take(body: &mut DirectBody, len: u32) -> io::Result<Bytes> {
+async fn read_block(body: &mut DirectBody, len: u32) -> io::Result<Bytes> {
     let mut block = Buffer::new(len as usize);
     body.read_exact(&mut block).await?;
     Ok(block.freeze())
 }
 
-/// Like [`take_verified`] for a hyper response, with blocks of these lengths numbered from `first`.
+/// Like [`read_verified`] for a hyper response, with blocks of these lengths numbered from `first`.
 pub(super) async fn take_blocks(
     response: Response<Incoming>,
     first: u64,
@@ -126,12 +126,12 @@ pub(super) async fn take_blocks(
     let bad = bad_positions(response.headers());
     let mut frames = Frames::new(response.into_body());
     let mut blocks = Vec::with_capacity(lens.len());
-    for (at, len) in (0..).zip(lens) {
-        if bad.contains(&at) {
+    for (position, len) in (0..).zip(lens) {
+        if bad.contains(&position) {
             blocks.push(None);
             continue;
         }
-        let block = frames.block(first + at, len as usize).await;
+        let block = frames.block(first + position, len as usize).await;
         blocks.push(Some(block.map_err(|error| io_error(drive, error))?));
     }
     Ok(blocks)
@@ -142,6 +142,6 @@ fn bad_positions(headers: &HeaderMap) -> Vec<u64> {
     listed
         .unwrap_or_default()
         .split(',')
-        .filter_map(|at| at.parse().ok())
+        .filter_map(|position| position.parse().ok())
         .collect()
 }

@@ -71,8 +71,8 @@ impl Seen {
             (link.name(), known)
         });
         let views: BTreeMap<&str, _> = views.collect();
-        let mut seen = Self::default();
-        seen.places.reserve(members.drives.len());
+        let mut states = Self::default();
+        states.places.reserve(members.drives.len());
         let mut drives = Vec::with_capacity(members.drives.len());
         for recorded in &members.drives {
             let node = views.get(&*recorded.node);
@@ -94,14 +94,14 @@ impl Seen {
             if let Some((link, view, _)) = node {
                 if shown.is_some() {
                     let (link, zone) = (Arc::clone(link), zones.get(&drive.zone));
-                    seen.places.insert(drive.id, Place { link, zone });
+                    states.places.insert(drive.id, Place { link, zone });
                 } else if let Ok(view) = view {
-                    drive.reason.extend(why_unopened(view, recorded));
+                    drive.reason.extend(unopened_reason(view, recorded));
                 }
                 if let Err(reason) = view {
                     drive.state = DriveState::NotResponding;
                     drive.reason.clone_from(reason);
-                    seen.on_offline_nodes.insert(drive.id);
+                    states.on_offline_nodes.insert(drive.id);
                 }
             }
             if members.draining.contains(&drive.id) && drive.state == DriveState::Online {
@@ -110,15 +110,15 @@ impl Seen {
             drives.push(drive);
         }
         let online = views.values().filter_map(|(_, view, _)| view.as_ref().ok());
-        seen.conflicts = conflicts(&drives, online.flat_map(|view| &view.drives));
+        states.conflicts = conflicts(&drives, online.flat_map(|view| &view.drives));
         let measured = drives.iter().map(|drive| {
-            let place = seen.places.get(&drive.id);
-            let round_trip = place.and_then(|it| it.link.round_trip());
+            let route = states.places.get(&drive.id);
+            let round_trip = route.and_then(|it| it.link.round_trip());
             (&drive.region, round_trip.map(|it| it.shortest))
         });
-        seen.regions = round_trips::by_region(measured);
-        seen.drives = Arc::new(drives);
-        seen
+        states.regions = round_trips::by_region(measured);
+        states.drives = Arc::new(drives);
+        states
     }
 
     /// The drives of one region. Idle workers read them several times a second, so they share one list.
@@ -165,7 +165,7 @@ pub(super) fn awaited_cluster(view: &NodeView, members: &Members) -> Option<Clus
 
 /// Returns a suffix for a missing drive's reason, if its folder can't be read or holds another
 /// disk.
-fn why_unopened(view: &NodeView, recorded: &Drive) -> Option<String> {
+fn unopened_reason(view: &NodeView, recorded: &Drive) -> Option<String> {
     if let Some(error) = view.unreadable_folders.get(&recorded.path) {
         return Some(format!(": {error}"));
     }

@@ -12,9 +12,9 @@ use super::batch::Batch;
 /// A request body, either buffered or streamed.
 pub(super) enum Sent {
     /// A body that is entirely in memory.
-    Whole(Bytes),
+    Buffered(Bytes),
     /// A body that is streamed as it is produced.
-    Made {
+    Streamed {
         batches: mpsc::Receiver<Batch>,
         left: u64,
     },
@@ -28,12 +28,12 @@ pub(super) struct WriteAborted;
 
 impl Sent {
     pub(super) const fn nothing() -> Self {
-        Self::Whole(Bytes::new())
+        Self::Buffered(Bytes::new())
     }
 
     /// Creates a streamed body of `len` bytes.
     pub(super) const fn made(batches: mpsc::Receiver<Batch>, len: u64) -> Self {
-        Self::Made { batches, left: len }
+        Self::Streamed { batches, left: len }
     }
 }
 
@@ -47,9 +47,9 @@ impl Body for Sent {
     ) -> Poll<Option<Result<Frame<Batch>, WriteAborted>>> {
         let mut batch = Batch::default();
         match &mut *self {
-            Self::Whole(bytes) => batch.push(std::mem::take(bytes)),
-            Self::Made { left: 0, .. } => {}
-            Self::Made { batches, left } => {
+            Self::Buffered(bytes) => batch.push(std::mem::take(bytes)),
+            Self::Streamed { left: 0, .. } => {}
+            Self::Streamed { batches, left } => {
                 batch = ready!(batches.poll_recv(cx)).ok_or(WriteAborted)?;
                 *left = left.saturating_sub(batch.remaining() as u64);
             }
@@ -59,15 +59,15 @@ impl Body for Sent {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Self::Whole(bytes) => bytes.is_empty(),
-            Self::Made { left, .. } => *left == 0,
+            Self::Buffered(bytes) => bytes.is_empty(),
+            Self::Streamed { left, .. } => *left == 0,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         SizeHint::with_exact(match self {
-            Self::Whole(bytes) => bytes.len() as u64,
-            Self::Made { left, .. } => *left,
+            Self::Buffered(bytes) => bytes.len() as u64,
+            Self::Streamed { left, .. } => *left,
         })
     }
 }

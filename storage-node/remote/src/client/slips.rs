@@ -17,7 +17,7 @@ use super::sent::Sent;
 use super::{RemoteStore, RequestError};
 use crate::frame::checksum;
 use crate::message::{
-    Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path,
+    Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, PROTOCOL, manifests_path, verify_manifest,
 };
 
 /// The backup manifests on one drive. Its calls block like disk calls, so they must run on blocking
@@ -30,10 +30,10 @@ struct NodeFileStore {
 }
 
 /// A manifest that was fetched.
-struct Fetched(Bytes);
+struct ManifestReader(Bytes);
 
 /// A manifest being written. It is sent when it is published.
-struct Written {
+struct ManifestWriter {
     shelf: NodeFileStore,
     bytes: BytesMut,
 }
@@ -47,8 +47,8 @@ impl RemoteStore {
     /// Returns the backup manifest stores of all nodes' drives. Must be called within a runtime,
     /// and the stores must be used on blocking threads.
     pub fn slips(&self) -> Vec<Arc<dyn FileStore>> {
-        let seen = Arc::clone(&self.shared.seen.read());
-        let drives = seen.drives.iter().map(|drive| NodeFileStore {
+        let states = Arc::clone(&self.shared.seen.read());
+        let drives = states.drives.iter().map(|drive| NodeFileStore {
             store: self.clone(),
             drive: drive.id,
             runtime: Handle::current(),
@@ -60,7 +60,7 @@ impl RemoteStore {
 impl NodeFileStore {
     /// Sends the drive's node a request for one manifest, or for all of them if `name` is empty.
     fn ask(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
-        let path = slips_path(self.drive, name);
+        let path = manifests_path(self.drive, name);
         self.runtime
             .block_on(ask(&self.store, self.drive, method, &path, body))
     }
@@ -99,7 +99,7 @@ impl JournalStore for NodeJournal {
 
     async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes> {
         let body = self.ask(drive, Method::GET, format!("/{name}"), Bytes::new());
-        open_slip(body.await?).map_err(io::Error::other)
+        verify_manifest(body.await?).map_err(io::Error::other)
     }
 
     async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
@@ -125,29 +125,29 @@ async fn ask(
 ) -> io::Result<Bytes> {
     // Fail at once for a drive that is known to be offline, because many files are read in
     // sequence.
-    let seen = Arc::clone(&store.shared.seen.read());
-    if let Some(away) = seen
+    let states = Arc::clone(&store.shared.seen.read());
+    if let Some(offline) = states
         .drives
         .iter()
         .find(|it| it.id == drive && !it.state.readable())
     {
-        return Err(io::Error::other(away.reason.clone()));
+        return Err(io::Error::other(offline.reason.clone()));
     }
     let link = store.link(drive).map_err(io::Error::other)?;
-    let asked = link.ask(method, path, |_| {}, Sent::Whole(body)).await;
-    let answer = asked.map_err(|error| in_words(error, link.name()))?;
-    tokio::time::timeout(BODY_DEADLINE, whole(answer.into_body())).await?
+    let result = link.ask(method, path, |_| {}, Sent::Whole(body)).await;
+    let response = result.map_err(|error| to_io_error(error, link.name()))?;
+    tokio::time::timeout(BODY_DEADLINE, read_body(response.into_body())).await?
 }
 
 /// Enough for the longest file at 1 Mbit/s.
 const BODY_DEADLINE: Duration = Duration::from_secs(150);
 
-async fn whole(body: Incoming) -> io::Result<Bytes> {
+async fn read_body(body: Incoming) -> io::Result<Bytes> {
     let body = Limited::new(body, MAX_MANIFEST_BYTES + 8).collect().await;
     Ok(body.map_err(io::Error::other)?.to_bytes())
 }
 
-fn in_words(error: RequestError, node: &str) -> io::Error {
+fn to_io_error(error: RequestError, node: &str) -> io::Error {
     match error {
         RequestError::Failed(Failure::NotFound) => io::ErrorKind::NotFound.into(),
         RequestError::Failed(Failure::Exists) => io::ErrorKind::AlreadyExists.into(),
@@ -176,12 +176,14 @@ impl FileStore for NodeFileStore {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
-        let slip = open_slip(self.ask(Method::GET, name, Bytes::new())?);
-        Ok(Box::new(Fetched(slip.map_err(io::Error::other)?)))
+        let manifest = verify_manifest(self.ask(Method::GET, name, Bytes::new())?);
+        Ok(Box::new(ManifestReader(
+            manifest.map_err(io::Error::other)?,
+        )))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
-        Ok(Box::new(Written {
+        Ok(Box::new(ManifestWriter {
             shelf: self.clone(),
             bytes: BytesMut::new(),
         }))
@@ -192,7 +194,7 @@ impl FileStore for NodeFileStore {
     }
 }
 
-impl FileReader for Fetched {
+impl FileReader for ManifestReader {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let at = usize::try_from(offset).map_or(self.0.len(), |at| at.min(self.0.len()));
         let len = buffer.len().min(self.0.len() - at);
@@ -205,7 +207,7 @@ impl FileReader for Fetched {
     }
 }
 
-impl FileWriter for Written {
+impl FileWriter for ManifestWriter {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.bytes.extend_from_slice(bytes);
         Ok(())
@@ -217,8 +219,8 @@ impl FileWriter for Written {
     }
 
     fn publish(&mut self, name: &str) -> io::Result<()> {
-        let slip = std::mem::take(&mut self.bytes).freeze();
-        let body = [checksum(0, &slip), slip].concat();
+        let manifest = std::mem::take(&mut self.bytes).freeze();
+        let body = [checksum(0, &manifest), manifest].concat();
         self.shelf.ask(Method::PUT, name, body.into()).map(drop)
     }
 }

@@ -68,7 +68,7 @@ struct SpoolNode {
 struct NodeState {
     held: HashSet<u64>,
     /// The next renewal, without its `held`.
-    news: Renewal,
+    next_renewal: Renewal,
     is_renewing: bool,
     delivered_at: Option<Instant>,
     failed_at: Option<Instant>,
@@ -84,15 +84,15 @@ impl RemoteSpool {
     }
 
     fn node_of(&self, blob: BlobId, chunk: u64) -> Option<Arc<SpoolNode>> {
-        let seen = Arc::clone(&self.shared.seen.read());
-        let (drives, key) = (seen.drives_in(&self.region), block_number(blob, chunk));
+        let states = Arc::clone(&self.shared.seen.read());
+        let (drives, key) = (states.drives_in(&self.region), block_number(blob, chunk));
         let online = drives.iter().filter(|it| it.state == DriveState::Online);
         let drive = online.max_by_key(|drive| {
             let mut name = Crc64::default();
             name.update(drive.node.as_bytes());
             mix(name.finalize() ^ mix(key))
         })?;
-        let (link, mut nodes) = (&seen.places.get(&drive.id)?.link, self.nodes.lock());
+        let (link, mut nodes) = (&states.places.get(&drive.id)?.link, self.nodes.lock());
         if nodes
             .get(link.name())
             .is_none_or(|it| !Arc::ptr_eq(&it.link, link))
@@ -150,7 +150,7 @@ impl Spool for RemoteSpool {
         let nodes = (0..len.div_ceil(CHUNK_BYTES)).filter_map(|chunk| self.node_of(blob, chunk));
         let nodes = BTreeMap::from_iter(nodes.map(|it| (it.link.name().to_owned(), it)));
         for node in nodes.values() {
-            node.tell(|state| state.news.released.push(blob));
+            node.tell(|state| state.next_renewal.released.push(blob));
         }
     }
 }
@@ -166,9 +166,9 @@ impl SpoolNode {
     ) -> Option<T> {
         let (began, mut request) = (Instant::now(), pin!(request));
         let mut deadline = began + silence;
-        let done = loop {
-            if let Ok(done) = timeout_at(deadline, &mut request).await {
-                break done;
+        let result = loop {
+            if let Ok(result) = timeout_at(deadline, &mut request).await {
+                break result;
             }
             let delivered_at = self.state.lock().delivered_at.unwrap_or(began);
             deadline = (delivered_at + silence).min(began + DEADLINE);
@@ -176,11 +176,11 @@ impl SpoolNode {
                 break None;
             }
         };
-        match done {
+        match result {
             Some(_) => self.note_delivery(),
             None => self.fail(),
         }
-        done
+        result
     }
 
     fn note_delivery(&self) {
@@ -188,13 +188,13 @@ impl SpoolNode {
     }
 
     async fn look_up(self: &Arc<Self>, blob: BlobId, lookup: &Lookup) -> Option<Vec<Spooled>> {
-        let (path, sent) = (
+        let (path, body) = (
             path_of(blob),
             Sent::Whole(serde_json::to_vec(lookup).ok()?.into()),
         );
         let response = self
             .link
-            .ask_long(Method::POST, &path, |_| {}, sent)
+            .ask_long(Method::POST, &path, |_| {}, body)
             .await
             .ok()?;
         let (mut frames, mut found) = (Frames::new(response.into_body()), Vec::new());
@@ -209,9 +209,9 @@ impl SpoolNode {
                 HERE => match frames.block(block_number(blob, extent.offset), extent.len as usize).await {
                     Ok(block) => Spooled::Here(block),
                     Err(error) => {
-                        if matches!(error, FrameError::Changed(_)) {
+                        if matches!(error, FrameError::Corrupted(_)) {
                             tracing::warn!(node = self.link.name(), %blob, "a block in the spool is damaged: reading its source");
-                            self.tell(|state| state.news.damaged.push(blob));
+                            self.tell(|state| state.next_renewal.damaged.push(blob));
                         }
                         return None;
                     }
@@ -286,7 +286,7 @@ impl SpoolNode {
         let held = state.held.iter().copied().collect();
         let renewal = Renewal {
             held,
-            ..std::mem::take(&mut state.news)
+            ..std::mem::take(&mut state.next_renewal)
         };
         let lens = [
             renewal.held.len(),
@@ -331,7 +331,8 @@ impl Drop for RemoteClaim {
     fn drop(&mut self) {
         self.node.state.lock().held.remove(&self.id);
         if self.is_held {
-            self.node.tell(|state| state.news.ended.push(self.id));
+            self.node
+                .tell(|state| state.next_renewal.ended.push(self.id));
         }
     }
 }

@@ -37,16 +37,16 @@ const SHORT_BYTES: u64 = 32 << 10;
 
 /// Starts writing a fragment. Dropping the writer aborts the request, and the node keeps nothing.
 pub(super) fn create(
-    place: Place,
+    route: Place,
     drive: DriveId,
     header: FragmentHeader,
     extra_headers: HeaderMap,
 ) -> Box<dyn FragmentWriter> {
     if header.len() > SHORT_BYTES || header.blocks() > 1 {
-        return Box::new(RemoteWriter::new(place, drive, header, extra_headers));
+        return Box::new(RemoteWriter::new(route, drive, header, extra_headers));
     }
     Box::new(ShortWriter {
-        place,
+        place: route,
         drive,
         header,
         extra_headers,
@@ -85,15 +85,15 @@ async fn put(
     drive: DriveId,
     header: &FragmentHeader,
     extra_headers: HeaderMap,
-    sent: Sent,
+    body: Sent,
 ) -> Result<(), StoreError> {
     let path = fragment_path(drive, &header.id);
     let describe = |headers: &mut HeaderMap| {
         describe(header, headers);
         headers.extend(extra_headers);
     };
-    let answer = link.ask_long(Method::PUT, &path, describe, sent).await;
-    answered(answer, drive, &header.id).map(drop)
+    let response = link.ask_long(Method::PUT, &path, describe, body).await;
+    answered(response, drive, &header.id).map(drop)
 }
 
 /// Checks that the fragment has a block `number`, and that `block` has the right length for it.
@@ -122,7 +122,7 @@ struct RemoteWriter {
     batch: Batch,
     batches: mpsc::Sender<Batch>,
     zone: Arc<Zone>,
-    answer: JoinHandle<Result<(), StoreError>>,
+    response: JoinHandle<Result<(), StoreError>>,
 }
 
 impl RemoteWriter {
@@ -132,11 +132,11 @@ impl RemoteWriter {
         header: FragmentHeader,
         extra_headers: HeaderMap,
     ) -> Self {
-        let (batches, made) = mpsc::channel(QUEUE);
-        let sent = Sent::made(made, write_len(&header));
+        let (batches, receiver) = mpsc::channel(QUEUE);
+        let body = Sent::made(receiver, write_len(&header));
         let described = header.clone();
-        let answer =
-            tokio::spawn(async move { put(&link, drive, &described, extra_headers, sent).await });
+        let response =
+            tokio::spawn(async move { put(&link, drive, &described, extra_headers, body).await });
         Self {
             drive,
             header,
@@ -145,22 +145,22 @@ impl RemoteWriter {
             batch: Batch::default(),
             batches,
             zone,
-            answer,
+            response,
         }
     }
 
     /// Sends the batch. If the node responds first, returns that response as an error.
     async fn send(&mut self) -> Result<(), StoreError> {
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = &mut self.answer => answer,
-            sent = self.batches.send(std::mem::take(&mut self.batch)) => match sent {
+            response = &mut self.response => response,
+            body = self.batches.send(std::mem::take(&mut self.batch)) => match body {
                 Ok(()) => return Ok(()),
                 // The request has ended, and its result gives the reason.
-                Err(_) => (&mut self.answer).await,
+                Err(_) => (&mut self.response).await,
             }
         };
-        match answer {
+        match response {
             Ok(Err(error)) => Err(error),
             Ok(Ok(())) => Err(io_error(
                 self.drive,
@@ -180,7 +180,7 @@ impl FragmentWriter for RemoteWriter {
         self.batch.push(checksum);
         self.batch.push(block);
         let is_fast = self.next > UNBATCHED_BLOCKS && self.last_written.elapsed() < FAST_INTERVAL;
-        if !is_fast || self.answer.is_finished() || !self.batch.try_grow() {
+        if !is_fast || self.response.is_finished() || !self.batch.try_grow() {
             self.send().await?;
         }
         self.last_written = Instant::now();
@@ -194,7 +194,7 @@ impl FragmentWriter for RemoteWriter {
         }
         self.batch.push(Bytes::from_static(COMMIT));
         self.send().await?;
-        let answer = (&mut self.answer).await;
-        answer.unwrap_or_else(|error| Err(io_error(self.drive, error)))
+        let response = (&mut self.response).await;
+        response.unwrap_or_else(|error| Err(io_error(self.drive, error)))
     }
 }

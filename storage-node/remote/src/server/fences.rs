@@ -33,20 +33,20 @@ pub(crate) struct Fences {
     session: u64,
     began: Instant,
     drives: Mutex<BTreeMap<DriveId, Fence>>,
-    written: Mutex<Written>,
+    written: Mutex<RecentWrites>,
 }
 
 /// Fragments that were recently moved here, and when each write began. Other fragments have new
 /// ids, so no delete can be older than they are.
 #[derive(Default)]
-struct Written {
+struct RecentWrites {
     at_ms: HashMap<(DriveId, FragmentId), u64>,
     /// The same entries, oldest first.
     order: VecDeque<(u64, (DriveId, FragmentId))>,
 }
 
-impl Written {
-    fn note(&mut self, fragment: (DriveId, FragmentId), now_ms: u64) {
+impl RecentWrites {
+    fn record(&mut self, fragment: (DriveId, FragmentId), now_ms: u64) {
         // A delete that is older than this is rejected as expired anyway.
         let kept_for = 2 * DELETE_WANTED_FOR.as_millis() as u64;
         while let Some((at_ms, oldest)) = self.order.pop_front_if(|it| it.0 + kept_for < now_ms) {
@@ -100,8 +100,8 @@ impl Fences {
             if highest.is_none() {
                 let names = tokio::task::spawn_blocking(move || shelf.list());
                 let names = names.await.map_err(failed)?.map_err(failed)?;
-                let seen = names.iter().filter_map(|name| generation_of(name)).max();
-                *highest = Some(seen.unwrap_or_default());
+                let highest_saved = names.iter().filter_map(|name| generation_of(name)).max();
+                *highest = Some(highest_saved.unwrap_or_default());
             }
         }
         Ok(fence)
@@ -118,7 +118,7 @@ impl Fences {
         if head.method == Method::DELETE {
             self.refuse_late(head)?;
         }
-        let Some(generation) = number(head, GENERATION)? else {
+        let Some(generation) = parse_number(head, GENERATION)? else {
             return Ok(None);
         };
         let mut shelves = store.shelves(FileStoreFolder::Fence).into_iter();
@@ -147,13 +147,14 @@ impl Fences {
                 // fragment.
                 let mut highest = fence.write().await;
                 if *highest < Some(generation) {
-                    let kept = tokio::task::spawn_blocking(move || keep(&*shelf, generation));
-                    kept.await.map_err(failed)?.map_err(failed)?;
+                    let saved =
+                        tokio::task::spawn_blocking(move || save_generation(&*shelf, generation));
+                    saved.await.map_err(failed)?.map_err(failed)?;
                     *highest = Some(generation);
                 }
                 if let Some(fragment) = fragment {
                     let mut written = self.written.lock();
-                    written.note((drive, fragment.clone()), self.clock().1);
+                    written.record((drive, fragment.clone()), self.clock().1);
                 }
                 Ok(None)
             }
@@ -162,7 +163,7 @@ impl Fences {
     }
 
     fn refuse_late(&self, head: &Parts) -> Result<(), Failure> {
-        match moment(head, WANTED_UNTIL)? {
+        match parse_node_time(head, WANTED_UNTIL)? {
             Some((session, until_ms)) if session != self.session || self.clock().1 > until_ms => {
                 Err(Failure::invalid("the request arrived after its deadline"))
             }
@@ -177,7 +178,7 @@ impl Fences {
         fragment: Option<&FragmentId>,
         head: &Parts,
     ) -> Result<(), Failure> {
-        let (Some(fragment), Some((_, sent_ms))) = (fragment, moment(head, SENT)?) else {
+        let (Some(fragment), Some((_, sent_ms))) = (fragment, parse_node_time(head, SENT)?) else {
             return Ok(());
         };
         let written = self.written.lock();
@@ -192,7 +193,7 @@ impl Fences {
 
 /// Parses a time on a node's clock from a header: the session id and the milliseconds since its
 /// start.
-fn moment(head: &Parts, name: &str) -> Result<Option<(u64, u64)>, Failure> {
+fn parse_node_time(head: &Parts, name: &str) -> Result<Option<(u64, u64)>, Failure> {
     let Some(value) = head.headers.get(name) else {
         return Ok(None);
     };
@@ -205,7 +206,7 @@ fn moment(head: &Parts, name: &str) -> Result<Option<(u64, u64)>, Failure> {
 }
 
 /// Durably records that a drive was written under `generation`, in the name of an empty file.
-fn keep(shelf: &dyn FileStore, generation: u64) -> io::Result<()> {
+fn save_generation(shelf: &dyn FileStore, generation: u64) -> io::Result<()> {
     match shelf.create()?.publish(&name_of(generation)) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
@@ -226,7 +227,7 @@ fn generation_of(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_prefix("generation-")?, 16).ok()
 }
 
-fn number(head: &Parts, name: &str) -> Result<Option<u64>, Failure> {
+fn parse_number(head: &Parts, name: &str) -> Result<Option<u64>, Failure> {
     let Some(value) = head.headers.get(name) else {
         return Ok(None);
     };

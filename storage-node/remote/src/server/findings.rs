@@ -29,7 +29,7 @@ pub struct BadFragment {
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     waiting: Mutex<BTreeSet<BadFragment>>,
-    noted: Notify,
+    acknowledged: Notify,
 }
 
 impl Findings {
@@ -41,13 +41,13 @@ impl Findings {
         for finding in findings {
             self.waiting.lock().remove(&finding);
         }
-        self.noted.notify_waiters();
+        self.acknowledged.notify_waiters();
     }
 
     async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<(), NotTaken> {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
-            let change = self.noted.notified();
+            let change = self.acknowledged.notified();
             if holds() {
                 return Ok(());
             }

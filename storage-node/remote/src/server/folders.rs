@@ -29,10 +29,10 @@ impl DriveFolder {
 /// Returns the drive in a folder, or `None` if the folder is new or its disk is not mounted.
 pub(super) async fn find(folder: &Path) -> Result<Option<DriveFolder>, NodeError> {
     let path = folder.to_owned();
-    let asked = path.clone();
-    let looking = move || look(&asked.clone(), move || read_identity(&asked));
-    let looked = tokio::task::spawn_blocking(looking).await;
-    match looked.map_err(not_made)?.map_err(not_made)? {
+    let probed = path.clone();
+    let read = move || look(&probed.clone(), move || read_identity(&probed));
+    let result = tokio::task::spawn_blocking(read).await;
+    match result.map_err(not_made)?.map_err(not_made)? {
         Ok(identity) => Ok(Some(DriveFolder { path, identity })),
         Err(IdentityError::NotFormatted { .. }) => Ok(None),
         Err(error) => Err(not_made(error)),
@@ -70,8 +70,8 @@ pub(super) async fn make_drive(
         may_share_disk,
         may_adopt: false,
     };
-    let made = tokio::task::spawn_blocking(move || new.make()).await;
-    match made.map_err(not_made)? {
+    let result = tokio::task::spawn_blocking(move || new.make()).await;
+    match result.map_err(not_made)? {
         Ok(FoundDrive { id, .. }) => Ok(FoundDrive {
             id,
             path: folder.to_owned(),

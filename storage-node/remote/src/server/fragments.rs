@@ -14,7 +14,7 @@ use http_body::Body;
 use super::answer::Answer;
 use crate::frame::{COMMIT, Frames, checksum};
 use crate::message::{
-    BAD_BLOCKS, DELETED, Failure, MAX_LISTED, STORED, WAITED, describe, described,
+    BAD_BLOCKS, DELETED, Failure, MAX_LISTED, STORED, WAITED, describe, parse_header,
 };
 use crate::wanted::WantedFragment;
 
@@ -38,7 +38,7 @@ where
     };
     match head.method {
         Method::PUT => {
-            let header = described(id, &head.headers)?;
+            let header = parse_header(id, &head.headers)?;
             write(store, drive, header, body).await?;
             Ok(Answer::done())
         }
@@ -49,7 +49,7 @@ where
             Ok(response)
         }
         Method::GET if parameter(head, "prefetch").is_some() => {
-            let header = described(id, &head.headers)?;
+            let header = parse_header(id, &head.headers)?;
             let (first, count) = (number(head, "first")?, number(head, "prefetch")?);
             let mut response = Response::new(Answer::default());
             if store.prefetch(drive, &header, first, count).await? == Prefetched::AfterWaiting {
@@ -58,7 +58,7 @@ where
             Ok(response)
         }
         Method::GET => {
-            let header = described(id, &head.headers)?;
+            let header = parse_header(id, &head.headers)?;
             let (first, count) = (number(head, "first")?, number(head, "count")?);
             match parameter(head, "verify") {
                 Some(_) => verify(store, drive, &header, first, count).await,

@@ -46,22 +46,22 @@ impl Marks {
         store: &Arc<LocalStore>,
         headers: &HeaderMap,
     ) -> Result<(), Failure> {
-        let Some(named) = headers.get(EPOCH) else {
+        let Some(sent_epoch) = headers.get(EPOCH) else {
             return Ok(());
         };
-        let named = named.to_str().map_err(Failure::invalid)?;
-        let named: Epoch = named.parse().map_err(Failure::invalid)?;
+        let sent_epoch = sent_epoch.to_str().map_err(Failure::invalid)?;
+        let sent_epoch: Epoch = sent_epoch.parse().map_err(Failure::invalid)?;
         self.load(store).await;
         let own = *self.epoch.lock();
         match own {
-            Some(own) if !named.may_use(own) && !mutant::active(Mutant::AdmitAnyEpoch) => {
+            Some(own) if !sent_epoch.may_use(own) && !mutant::active(Mutant::AdmitAnyEpoch) => {
                 // Report this as a drive state, so that the sender does not conclude that fragments
                 // are lost.
                 Err(Failure::Unavailable {
                     state: DriveState::NotResponding,
                     reason: format!(
                         "the node is in epoch {own} and refuses this process, whose database is in \
-                         epoch {named}"
+                         epoch {sent_epoch}"
                     ),
                 })
             }
@@ -75,7 +75,7 @@ impl Marks {
         drive: DriveId,
     ) -> Result<Option<Mark>, Failure> {
         let mark = self.load(store).await.read(drive).await.map_err(failed)?;
-        self.learn(mark);
+        self.update_epoch(mark);
         Ok(mark)
     }
 
@@ -87,7 +87,7 @@ impl Marks {
     ) -> Result<(), Failure> {
         let drives = self.load(store).await;
         drives.advance(drive, from, to).await.map_err(failed)?;
-        self.learn(Some(to));
+        self.update_epoch(Some(to));
         Ok(())
     }
 
@@ -99,7 +99,9 @@ impl Marks {
     ) -> Vec<(DriveId, Option<Mark>)> {
         let marks = self.load(store).await.read_all(drives).await.into_iter();
         let readable = marks.filter_map(|(drive, mark)| Some((drive, mark.ok()?)));
-        readable.inspect(|(_, mark)| self.learn(*mark)).collect()
+        readable
+            .inspect(|(_, mark)| self.update_epoch(*mark))
+            .collect()
     }
 
     /// Returns the drives whose new marks are durable.
@@ -110,7 +112,7 @@ impl Marks {
     ) -> Vec<DriveId> {
         let durable = self.load(store).await.advance_all(changes.clone()).await;
         for change in changes.iter().filter(|it| durable.contains(&it.drive)) {
-            self.learn(Some(change.to));
+            self.update_epoch(Some(change.to));
         }
         durable
     }
@@ -122,14 +124,14 @@ impl Marks {
             let marks = LocalMarks::new(Arc::clone(store));
             let drives = store.drives();
             for mark in join_all(drives.iter().map(|drive| marks.read(drive.id))).await {
-                self.learn(mark.ok().flatten());
+                self.update_epoch(mark.ok().flatten());
             }
             marks
         };
         self.drives.get_or_init(load).await
     }
 
-    fn learn(&self, mark: Option<Mark>) {
+    fn update_epoch(&self, mark: Option<Mark>) {
         let mut epoch = self.epoch.lock();
         if let Some(mark) = mark
             && epoch.is_none_or(|known| mark.epoch.number > known.number)

@@ -77,7 +77,7 @@ pub struct Node {
     pub(super) readiness: Readiness,
     file_systems: FileSystems,
     /// The last message logged for each folder, so that it is not repeated.
-    told: Mutex<BTreeMap<PathBuf, String>>,
+    logged_warnings: Mutex<BTreeMap<PathBuf, String>>,
     /// See [`NodeView::unopened`].
     unopened: Mutex<Vec<UnopenedDrive>>,
     /// See [`NodeView::unreadable_folders`].
@@ -113,7 +113,7 @@ impl Node {
             fences: Arc::new(Fences::new(rand::random())),
             spool: Spool::new(),
             readiness: Readiness::default(),
-            told: Mutex::default(),
+            logged_warnings: Mutex::default(),
             unopened: Mutex::default(),
             unreadable_folders: Mutex::default(),
             file_systems: FileSystems::default(),
@@ -122,7 +122,7 @@ impl Node {
             stop: CancellationToken::new(),
         });
         node.open_new().await?;
-        node.look().await;
+        node.refresh().await;
         let watching = Arc::clone(&node);
         node.tasks.spawn(async move {
             let stop = watching.stop.clone();
@@ -208,7 +208,7 @@ impl Node {
         cluster: ClusterId,
         folders: Vec<String>,
     ) -> Result<Vec<Drive>, NodeError> {
-        let _one = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         let has_drives = self.unopened.lock().iter().any(|it| it.cluster == cluster);
         if has_drives && self.opened().is_none() {
             self.open_store(cluster).await?;
@@ -233,11 +233,12 @@ impl Node {
                 let mut others = self.drives();
                 others.retain(|other| Path::new(&other.path) != folder);
                 let may_share_disk = self.config.may_share_disk;
-                let made = folders::make_drive(folder, cluster, others, may_share_disk).await?;
+                let formatted =
+                    folders::make_drive(folder, cluster, others, may_share_disk).await?;
                 if let (Some(before), Some(store)) = (before, self.store()) {
                     store.remove(before.id).await;
                 }
-                self.take_in(cluster, made).await?;
+                self.add_drive(cluster, formatted).await?;
             }
         }
         let drives = self.drives().into_iter();
@@ -247,15 +248,15 @@ impl Node {
     }
 
     /// Opens a drive that was just formatted.
-    async fn take_in(&self, cluster: ClusterId, found: FoundDrive) -> Result<(), NodeError> {
+    async fn add_drive(&self, cluster: ClusterId, found: FoundDrive) -> Result<(), NodeError> {
         let store = self.open_store(cluster).await?;
-        let drive = self.described(&found);
+        let drive = self.drive_config(&found);
         store.add(drive).await.map_err(not_made)?;
-        self.look_after(&store, &found);
+        self.start_drive_tasks(&store, &found);
         Ok(())
     }
 
-    fn described(&self, found: &FoundDrive) -> DriveConfig {
+    fn drive_config(&self, found: &FoundDrive) -> DriveConfig {
         DriveConfig {
             id: found.id,
             path: found.path.clone(),
@@ -281,7 +282,7 @@ impl Node {
         Ok(store)
     }
 
-    fn look_after(&self, store: &Arc<LocalStore>, found: &FoundDrive) {
+    fn start_drive_tasks(&self, store: &Arc<LocalStore>, found: &FoundDrive) {
         tracing::info!(drive = %found.id, path = %found.path.display(), "opened a drive");
         self.scrub(store, found.id);
         let mut shelves = store.shelves(FileStoreFolder::Fence).into_iter();
@@ -305,7 +306,7 @@ impl Node {
             match folders::find(folder).await {
                 Ok(drive) => found.extend(drive),
                 Err(error) => {
-                    self.tell(folder, &error);
+                    self.warn_once(folder, &error);
                     unreadable.insert(folder.display().to_string(), error.to_string());
                 }
             }
@@ -326,7 +327,7 @@ impl Node {
                     "this is a copy of drive {id}, which is served from {path}: remove the older \
                      of the two from storage_node.drives and restart the node"
                 );
-                self.tell(&copy.path, &warning);
+                self.warn_once(&copy.path, &warning);
             }
         }
         let unopened = found
@@ -335,7 +336,7 @@ impl Node {
         *self.unopened.lock() = unopened.map(DriveFolder::unopened).collect();
         let Some(cluster) = cluster else {
             for folder in &found {
-                self.tell(&folder.path, &UNDECIDED);
+                self.warn_once(&folder.path, &UNDECIDED);
             }
             return Ok(());
         };
@@ -346,7 +347,7 @@ impl Node {
                     found: identity.cluster,
                     cluster,
                 };
-                self.tell(&path, &foreign);
+                self.warn_once(&path, &foreign);
                 continue;
             }
             let found = FoundDrive {
@@ -354,8 +355,8 @@ impl Node {
                 path,
             };
             let store = self.open_store(cluster).await?;
-            if store.take_back(self.described(&found)).await {
-                self.look_after(&store, &found);
+            if store.take_back(self.drive_config(&found)).await {
+                self.start_drive_tasks(&store, &found);
             } else if store.move_to(found.id, &found.path) {
                 tracing::info!(drive = %found.id, path = %found.path.display(), "found a drive at a new path");
             }
@@ -363,26 +364,26 @@ impl Node {
         Ok(())
     }
 
-    fn tell(&self, folder: &Path, what: &impl ToString) {
-        let what = what.to_string();
-        let mut told = self.told.lock();
-        if told.get(folder) != Some(&what) {
-            tracing::warn!("{}: {what}", folder.display());
-            told.insert(folder.to_owned(), what);
+    fn warn_once(&self, folder: &Path, message: &impl ToString) {
+        let message = message.to_string();
+        let mut logged = self.logged_warnings.lock();
+        if logged.get(folder) != Some(&message) {
+            tracing::warn!("{}: {message}", folder.display());
+            logged.insert(folder.to_owned(), message);
         }
     }
 
     async fn watch(self: Arc<Self>) {
         let mut states: HashMap<DriveId, DriveState> = HashMap::new();
         loop {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             {
-                let _one = self.changing.lock().await;
+                let _guard = self.changing.lock().await;
                 if let Err(error) = self.open_new().await {
-                    self.tell(Path::new("a folder is left alone"), &error);
+                    self.warn_once(Path::new("a folder is left alone"), &error);
                 }
             }
-            self.look().await;
+            self.refresh().await;
             let drives = self.drives();
             self.spool.maintain(&drives);
             for drive in drives {
@@ -401,7 +402,7 @@ impl Node {
         }
     }
 
-    async fn look(&self) {
+    async fn refresh(&self) {
         if let Some(store) = self.store() {
             store.refresh().await;
             self.file_systems.learn(&store.drives()).await;
@@ -455,6 +456,6 @@ pub(super) fn not_made(error: impl ToString) -> NodeError {
 const UNDECIDED: &str = "this node has disks of several clusters: its own are opened when a gateway or \
                          worker connects";
 /// Interval between drive checks, so a removed drive is detected within a second.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Shutdown timeout, because a check can hang on a hung drive.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);

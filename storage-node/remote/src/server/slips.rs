@@ -14,7 +14,9 @@ use http_body_util::{BodyExt as _, Limited};
 
 use super::answer::Answer;
 use crate::frame::checksum;
-use crate::message::{Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, is_slip, open_slip};
+use crate::message::{
+    Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, is_manifest_name, verify_manifest,
+};
 
 /// Answers a request for the `slips` or the `journal` of a drive, or for one of their files.
 pub(super) async fn answer<B>(
@@ -29,11 +31,11 @@ where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let (folder, what, is_valid) = match kind {
+    let (folder, file_kind, is_valid) = match kind {
         "slips" => (
             FileStoreFolder::Backups,
             "backup manifest",
-            name.is_some_and(is_slip),
+            name.is_some_and(is_manifest_name),
         ),
         _ => (
             FileStoreFolder::Journal,
@@ -54,27 +56,29 @@ where
     };
     if !is_valid {
         return Err(Failure::invalid(format!(
-            "`{name}` is not a valid {what} name"
+            "`{name}` is not a valid {file_kind} name"
         )));
     }
     match &head.method {
         &Method::GET => {
-            let slip = files.read(drive, name).await.map_err(failed)?;
-            let pieces = [checksum(0, &slip), slip];
+            let content = files.read(drive, name).await.map_err(failed)?;
+            let pieces = [checksum(0, &content), content];
             Ok(Response::new(pieces.into_iter().collect::<Answer>()))
         }
         &Method::PUT => {
             let body = Limited::new(body, MAX_MANIFEST_BYTES + 8).collect().await;
             let body = body.map_err(Failure::invalid)?.to_bytes();
-            let slip = open_slip(body).map_err(Failure::invalid)?;
-            files.write(drive, name, slip).await.map_err(failed)?;
+            let content = verify_manifest(body).map_err(Failure::invalid)?;
+            files.write(drive, name, content).await.map_err(failed)?;
             Ok(Answer::done())
         }
         &Method::DELETE => {
             files.remove(drive, name).await.map_err(failed)?;
             Ok(Answer::done())
         }
-        method => Err(Failure::invalid(format!("{what}s do not support {method}"))),
+        method => Err(Failure::invalid(format!(
+            "{file_kind}s do not support {method}"
+        ))),
     }
 }
 

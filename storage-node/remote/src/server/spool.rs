@@ -135,16 +135,17 @@ impl Spool {
             }
         }
         let looked_up = self.index.lock().look_up(blob, &lookup, Instant::now());
-        let (file, found) =
+        let (file, block_states) =
             looked_up.ok_or_else(|| unavailable("no drive has space for the spool"))?;
-        let stored = lookup
-            .blocks
-            .iter()
-            .zip(&found)
-            .filter_map(|(extent, found)| match found {
-                Found::Stored(checksum) => Some((*extent, *checksum)),
-                Found::Claimed | Found::Pending => None,
-            });
+        let stored =
+            lookup
+                .blocks
+                .iter()
+                .zip(&block_states)
+                .filter_map(|(extent, block_states)| match block_states {
+                    Found::Stored(checksum) => Some((*extent, *checksum)),
+                    Found::Claimed | Found::Pending => None,
+                });
         let (stored, mut pieces, mut is_read) = (Vec::from_iter(stored), Vec::new(), true);
         if !stored.is_empty() {
             let path = file.clone();
@@ -157,7 +158,7 @@ impl Spool {
                 }
             }
         }
-        let states = found.iter().map(|found| match found {
+        let states = block_states.iter().map(|block_states| match block_states {
             Found::Stored(_) if is_read => HERE,
             Found::Claimed => CLAIMED,
             Found::Stored(_) | Found::Pending => PENDING,

@@ -56,7 +56,7 @@ impl Gate {
     }
 
     /// Blocks a read-only call while all calls hang.
-    pub(super) fn look(&self) {
+    pub(super) fn read_only_call(&self) {
         self.pass(|hang| hang == Hang::Everything);
     }
 

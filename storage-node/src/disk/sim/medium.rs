@@ -300,8 +300,8 @@ impl Medium {
         let free = self.capacity_bytes.saturating_sub(self.used_bytes()) as usize;
         let file = self.file(inode)?;
         let start = offset as usize;
-        let room = file.cached.len().next_multiple_of(PAGE) + free / PAGE * PAGE;
-        let fits = bytes.len().min(room.saturating_sub(start));
+        let max_len = file.cached.len().next_multiple_of(PAGE) + free / PAGE * PAGE;
+        let fits = bytes.len().min(max_len.saturating_sub(start));
         let end = start + fits;
         if end > file.cached.len() {
             file.cached.resize(end, 0);
@@ -420,8 +420,8 @@ impl Medium {
         inodes.sort_unstable();
         for inode in inodes {
             match self.nodes.get_mut(&inode) {
-                Some(Node::File(file)) => file.settle(&mut choice),
-                Some(Node::Folder(folder)) => folder.settle(&mut choice),
+                Some(Node::File(file)) => file.apply_power_cut(&mut choice),
+                Some(Node::Folder(folder)) => folder.apply_power_cut(&mut choice),
                 None => {}
             }
         }
@@ -439,7 +439,7 @@ impl Medium {
 }
 
 impl FileNode {
-    fn settle(&mut self, choice: &mut Choice) {
+    fn apply_power_cut(&mut self, choice: &mut Choice) {
         let mut bytes = std::mem::take(&mut self.durable);
         if self.len_dirty && choice.survives() {
             bytes.resize(self.cached.len(), 0);
@@ -461,7 +461,7 @@ impl FileNode {
 }
 
 impl FolderNode {
-    fn settle(&mut self, choice: &mut Choice) {
+    fn apply_power_cut(&mut self, choice: &mut Choice) {
         let names: BTreeSet<String> = self
             .durable
             .keys()

@@ -93,7 +93,7 @@ pub(in crate::drive) struct IndexWriter {
     /// The last flush and the horizon of the newest checkpoint that is durable.
     saved: Option<(u64, Position)>,
     merge: Option<Merge>,
-    look_for_merge: bool,
+    should_find_merge: bool,
 }
 
 impl IndexWriter {
@@ -105,7 +105,7 @@ impl IndexWriter {
             id: Uuid::new_v4().as_u64_pair().0,
             saved: None,
             merge: None,
-            look_for_merge: false,
+            should_find_merge: false,
         }
     }
 
@@ -114,7 +114,7 @@ impl IndexWriter {
         let writer = Self {
             id: checkpoint.index,
             saved: Some((checkpoint.last_flush, checkpoint.horizon)),
-            look_for_merge: true,
+            should_find_merge: true,
             ..Self::new(owner)
         };
         let mut inner = writer.index.inner.write();
@@ -175,7 +175,7 @@ impl IndexWriter {
         // Freeing the map takes milliseconds.
         drop(inner);
         drop(flushed);
-        self.look_for_merge = true;
+        self.should_find_merge = true;
         Ok(shape.id.last)
     }
 
@@ -243,11 +243,11 @@ impl IndexWriter {
     }
 
     pub(in crate::drive) const fn has_merge_to_do(&self) -> bool {
-        self.merge.is_some() || self.look_for_merge
+        self.merge.is_some() || self.should_find_merge
     }
 
     pub(in crate::drive) fn cancel_merge(&mut self) {
-        (self.merge, self.look_for_merge) = (None, false);
+        (self.merge, self.should_find_merge) = (None, false);
     }
 
     /// Runs one merge step, starting a merge if necessary. After an error, merging stops until the
@@ -273,7 +273,7 @@ impl IndexWriter {
     /// Starts merging a run with all newer runs once their total size reaches its own, so that
     /// sizes at least double with age.
     fn begin_merge(&mut self) -> Option<Result<Merge, WriteError>> {
-        self.look_for_merge = false;
+        self.should_find_merge = false;
         let (mut older, is_logging) = {
             let inner = self.index.inner.read();
             (inner.runs.clone(), inner.is_logging)
@@ -281,8 +281,8 @@ impl IndexWriter {
         // Loading the index needs runs that end exactly at the checkpoint's flush.
         let saved = self.saved.map_or(0, |(last_flush, _)| last_flush);
         older.retain(|run| !is_logging || run.shape.id.last <= saved);
-        let sum = |runs: &[Arc<Run>], of: fn(&Shape) -> u64| -> u64 {
-            runs.iter().map(|run| of(&run.shape)).sum()
+        let sum = |runs: &[Arc<Run>], measure: fn(&Shape) -> u64| -> u64 {
+            runs.iter().map(|run| measure(&run.shape)).sum()
         };
         let weight = |shape: &Shape| shape.entries + (REMOVAL_WEIGHT - 1) * shape.removals;
         let start = (0..older.len().saturating_sub(1)).find(|at| {
@@ -317,7 +317,7 @@ impl IndexWriter {
         for input in inputs {
             self.owner.unlink(input.shape.id);
         }
-        self.look_for_merge = true;
+        self.should_find_merge = true;
         Ok(())
     }
 }

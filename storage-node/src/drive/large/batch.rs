@@ -37,7 +37,7 @@ impl WriteBehind {
     pub(super) fn batch(&'static self) -> Batch {
         self.batches.fetch_add(1, Ordering::Relaxed);
         Batch {
-            of: self,
+            budget: self,
             blocks: Vec::new(),
             len: 0,
         }
@@ -46,14 +46,16 @@ impl WriteBehind {
 
 /// Consecutive blocks of a fragment.
 pub(super) struct Batch {
-    of: &'static WriteBehind,
+    budget: &'static WriteBehind,
     blocks: Vec<Bytes>,
     len: usize,
 }
 
 impl Batch {
     pub(super) fn push(&mut self, block: Bytes) {
-        self.of.held_bytes.fetch_add(block.len(), Ordering::Relaxed);
+        self.budget
+            .held_bytes
+            .fetch_add(block.len(), Ordering::Relaxed);
         self.len += block.len();
         self.blocks.push(block);
     }
@@ -64,10 +66,10 @@ impl Batch {
 
     /// Returns whether the batch has reached its share of the budget, or the budget is exhausted.
     pub(super) fn is_full(&self) -> bool {
-        let limit_bytes = scaled(self.of.limit_bytes);
-        let share = limit_bytes / self.of.batches.load(Ordering::Relaxed).max(1);
+        let limit_bytes = scaled(self.budget.limit_bytes);
+        let share = limit_bytes / self.budget.batches.load(Ordering::Relaxed).max(1);
         self.len >= share.min(MAX_BATCH_BYTES)
-            || self.of.held_bytes.load(Ordering::Relaxed) >= limit_bytes
+            || self.budget.held_bytes.load(Ordering::Relaxed) >= limit_bytes
     }
 
     /// Returns the preferred cache mode for a batch that is not the fragment's last.
@@ -82,8 +84,10 @@ impl Batch {
 
 impl Drop for Batch {
     fn drop(&mut self) {
-        self.of.held_bytes.fetch_sub(self.len, Ordering::Relaxed);
-        self.of.batches.fetch_sub(1, Ordering::Relaxed);
+        self.budget
+            .held_bytes
+            .fetch_sub(self.len, Ordering::Relaxed);
+        self.budget.batches.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -75,7 +75,7 @@ struct StagedFragment {
 impl StagedFragment {
     /// Creates the staged file. The caller must hold the guard from `Core::enter`.
     fn create_file(&self, core: &Core) -> Result<Staged, StoreError> {
-        core.check_room(self.header.len())?;
+        core.check_space(self.header.len())?;
         Staged::create(&core.tree, &self.header.id.to_string())
             .map_err(|failure| core.fail(failure))
     }
@@ -162,7 +162,7 @@ impl LargeWriter {
         reservation: Reservation,
         held: Held,
     ) -> Result<Self, StoreError> {
-        let mut draft = Box::new(StagedFragment {
+        let mut fragment = Box::new(StagedFragment {
             staged: None,
             header: header.clone(),
             written_blocks: 0,
@@ -171,12 +171,12 @@ impl LargeWriter {
             _reservation: reservation,
         });
         if header.blocks() > SHORT_BLOCKS {
-            let beginner = Arc::clone(&core);
+            let thread_core = Arc::clone(&core);
             let begin = move || {
-                draft.file(&beginner)?;
-                Ok(draft)
+                fragment.file(&thread_core)?;
+                Ok(fragment)
             };
-            draft = on_thread(&core.health, &lanes.writes, begin).await?;
+            fragment = on_thread(&core.health, &lanes.writes, begin).await?;
         }
         core.large_writers.fetch_add(1, Ordering::Relaxed);
         Ok(Self {
@@ -187,7 +187,7 @@ impl LargeWriter {
             table: Vec::with_capacity(header.blocks() as usize),
             header,
             batch: WRITE_BEHIND.batch(),
-            stage: Stage::Ready(draft),
+            stage: Stage::Ready(fragment),
             _held: held,
         })
     }
@@ -198,12 +198,12 @@ impl LargeWriter {
 
     /// Waits for the batch that is being written. Cancel-safe: the stage is unchanged if the future
     /// is dropped.
-    async fn settle(&mut self) -> Result<Box<StagedFragment>, StoreError> {
+    async fn await_batch(&mut self) -> Result<Box<StagedFragment>, StoreError> {
         if let Stage::Writing(job) = &mut self.stage {
-            let done = self.core.health.unless_silent(job).await?;
+            let done = self.core.health.unless_unresponsive(job).await?;
             let done = done.unwrap_or_else(|_| Err(self.core.health.stopped()));
             self.stage = match done {
-                Ok(draft) => Stage::Ready(draft),
+                Ok(fragment) => Stage::Ready(fragment),
                 Err(error) => {
                     self.stage = Stage::Failed;
                     return Err(error);
@@ -211,7 +211,7 @@ impl LargeWriter {
             };
         }
         match std::mem::replace(&mut self.stage, Stage::Failed) {
-            Stage::Ready(draft) => Ok(draft),
+            Stage::Ready(fragment) => Ok(fragment),
             _ => Err(StoreError::Contract("a writer that failed was used again")),
         }
     }
@@ -229,12 +229,12 @@ impl FragmentWriter for LargeWriter {
             return Ok(());
         }
         let permit = lanes::enter(&self.core.health, &self.lanes.writes).await?;
-        let mut draft = self.settle().await?;
+        let mut fragment = self.await_batch().await?;
         let core = Arc::clone(&self.core);
         let batch = self.take_batch();
         self.stage = Stage::Writing(tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            draft.write(&core, &batch).map(|()| draft)
+            fragment.write(&core, &batch).map(|()| fragment)
         }));
         Ok(())
     }
@@ -245,9 +245,9 @@ impl FragmentWriter for LargeWriter {
                 "commit before all blocks were written",
             ));
         }
-        let (change, noted) = begin_file_change(&self.core, &self.log, &self.header.id).await;
+        let (change, logged) = begin_file_change(&self.core, &self.log, &self.header.id).await;
         let permit = lanes::enter(&self.core.health, &self.lanes.writes).await?;
-        let draft = self.settle().await?;
+        let fragment = self.await_batch().await?;
         let core = Arc::clone(&self.core);
         let head = fragment_file::encode(&self.header, &self.table);
         let batch = self.take_batch();
@@ -257,14 +257,15 @@ impl FragmentWriter for LargeWriter {
             let _permit = permit;
             let mut acknowledge = Some(acknowledge);
             let (head, to) = (head.into(), &mut acknowledge);
-            let done = noted.and_then(move |()| publish(&core, *draft, change, head, &batch, to));
+            let done =
+                logged.and_then(move |()| publish(&core, *fragment, change, head, &batch, to));
             if let Some(acknowledge) = acknowledge {
                 // The caller may have been cancelled.
                 let _ = acknowledge.send(done);
             }
         });
-        let answer = self.core.health.unless_silent(acknowledged).await?;
-        answer.unwrap_or_else(|_| Err(self.core.health.stopped()))
+        let result = self.core.health.unless_unresponsive(acknowledged).await?;
+        result.unwrap_or_else(|_| Err(self.core.health.stopped()))
     }
 }
 
@@ -273,7 +274,7 @@ impl Drop for LargeWriter {
         self.core.large_writers.fetch_sub(1, Ordering::Relaxed);
         // Removing a long file is slow and may hang, so it runs on a blocking thread.
         match std::mem::replace(&mut self.stage, Stage::Failed) {
-            Stage::Ready(draft) => lanes::drop_on_thread(&self.lanes.writes, draft),
+            Stage::Ready(fragment) => lanes::drop_on_thread(&self.lanes.writes, fragment),
             // If the job has finished, dropping its handle also drops its draft.
             Stage::Writing(job) => lanes::drop_on_thread(&self.lanes.writes, job),
             Stage::Failed => {}
@@ -285,7 +286,7 @@ type Acknowledge = Option<oneshot::Sender<Result<(), StoreError>>>;
 
 fn publish(
     core: &Core,
-    mut draft: StagedFragment,
+    mut fragment: StagedFragment,
     change: FileChange,
     head: Bytes,
     last: &Batch,
@@ -293,15 +294,15 @@ fn publish(
 ) -> Result<(), StoreError> {
     let _gate = core.enter()?;
     core.health.check_writable()?;
-    let folder = folder(&draft.header.id);
+    let folder = folder(&fragment.header.id);
     ensure_folder(core, &folder).map_err(|failure| core.fail(failure))?;
-    let staged = draft.finish(core, head, last)?;
+    let staged = fragment.finish(core, head, last)?;
     if mutant::active(Mutant::AckBeforeFsync)
         && let Some(acknowledge) = acknowledge.take()
     {
         let _ = acknowledge.send(Ok(()));
     }
-    let header = &draft.header;
+    let header = &fragment.header;
     match staged.publish(&folder, &header.id.to_string()) {
         Ok(_) => {
             change.finish(true);

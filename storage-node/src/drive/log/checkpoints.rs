@@ -79,7 +79,7 @@ impl Appender {
         match self.index_writer.merge_step() {
             Ok(()) => {}
             Err(WriteError::Damaged(failure)) => drop(core.fail_index(failure)),
-            Err(WriteError::Failed(failure)) => core.note_failure(&failure),
+            Err(WriteError::Failed(failure)) => core.record_failure(&failure),
         }
     }
 
@@ -96,9 +96,9 @@ impl Appender {
         match self.index_writer.checkpoint(&self.segments, horizon) {
             Ok(()) => {
                 self.since_checkpoint = SinceCheckpoint::default();
-                self.look_for_victims = true;
+                self.should_find_victim = true;
             }
-            Err(failure) => self.core.note_failure(&failure),
+            Err(failure) => self.core.record_failure(&failure),
         }
     }
 }

@@ -99,9 +99,9 @@ impl MarkStore for NodeMarks {
 
     fn session(&self, drive: DriveId) -> Option<u64> {
         let link = self.0.link(drive).ok()?;
-        let seen = link.seen.lock();
-        let session = seen.view.as_ref()?.session;
-        (seen.failed < FAILURES).then_some(session)
+        let state = link.seen.lock();
+        let session = state.view.as_ref()?.session;
+        (state.failed < FAILURES).then_some(session)
     }
 }
 

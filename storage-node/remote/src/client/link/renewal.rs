@@ -21,7 +21,7 @@ impl RemoteStore {
     pub async fn certificate_chain(&self, node: &Member) -> Result<String, Unreached> {
         let link = Link::new(node, &self.shared.peers.for_renewal());
         let read = timeout(LOOK_DEADLINE, link.read_json("certificate")).await;
-        read.map_err(|_| link.silent(LOOK_DEADLINE))?
+        read.map_err(|_| link.timed_out(LOOK_DEADLINE))?
     }
 
     /// Gives a node its renewed chain.
@@ -32,6 +32,6 @@ impl RemoteStore {
     pub async fn send_renewal(&self, node: &Member, chain: &str) -> Result<(), Unreached> {
         let link = Link::new(node, &self.shared.peers.for_renewal());
         let sent = timeout(LOOK_DEADLINE, link.tell("certificate", &chain)).await;
-        sent.map_err(|_| link.silent(LOOK_DEADLINE))?
+        sent.map_err(|_| link.timed_out(LOOK_DEADLINE))?
     }
 }

@@ -18,8 +18,8 @@ use crate::frame::CHECKSUM_LEN;
 use crate::spool::{CLAIM_TIMEOUT, Lookup, Renewal};
 
 /// The spool uses a fiftieth of each drive that has at least a twentieth free.
-const SHARE: u64 = 50;
-const LEAST_FREE: u64 = 20;
+const CAPACITY_DIVISOR: u64 = 50;
+const MIN_FREE_DIVISOR: u64 = 20;
 
 /// These bound the index to about 100 MiB of memory.
 const MAX_BYTES: u64 = 256 << 30;
@@ -84,12 +84,12 @@ impl Index {
 
     pub(super) fn maintain(&mut self, drives: &[Drive], now: Instant) {
         let has_space = |it: &&Drive| {
-            it.state == DriveState::Online && it.free_bytes > it.capacity_bytes / LEAST_FREE
+            it.state == DriveState::Online && it.free_bytes > it.capacity_bytes / MIN_FREE_DIVISOR
         };
         let drives = drives.iter().filter(has_space);
         self.limit_bytes = drives
             .clone()
-            .map(|it| it.capacity_bytes / SHARE)
+            .map(|it| it.capacity_bytes / CAPACITY_DIVISOR)
             .sum::<u64>()
             .min(MAX_BYTES);
         let folders = Vec::from_iter(drives.map(|it| Path::new(&it.path).join(STAGING)));
