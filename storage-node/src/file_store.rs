@@ -1,14 +1,14 @@
 //! A file store on each drive for other components, such as the metadata journal, with one folder
 //! per purpose.
 //!
-//! The contents are opaque to this crate. The files are created like all files on a drive (staged,
-//! synced, renamed, folder synced) and may then be appended to. Failures affect the drive's state
-//! as they do for fragments. The files may use a full drive's reserve, because nothing could be
-//! deleted without them.
+//! The contents are opaque to this crate. The files are created like all files on a drive (written
+//! under a temporary name, synced, renamed, folder synced) and may then be appended to. Failures
+//! affect the drive's state as they do for fragments. The files may use the free space that a full
+//! drive keeps in reserve, because nothing could be deleted without them.
 //!
-//! A [`DriveFileStore`] belongs to a drive of an open store. [`ReadOnlyFileStore`] reads a drive that is not
-//! open, before a store exists. Both read with a timeout (see `limited`), so a hung disk causes an
-//! error.
+//! A [`DriveFileStore`] belongs to a drive of an open store. [`ReadOnlyFileStore`] reads a drive
+//! that is not open, before a store exists. Both read with a timeout (see `limited`), so a hung
+//! disk causes an error.
 
 mod files;
 mod limited;
@@ -37,7 +37,8 @@ pub enum FileStoreFolder {
     Metadata,
     /// `backups/`: the manifests that locate metadata backups.
     Backups,
-    /// `fence/`: the drive's mark, and the lease under which a storage node last wrote to it.
+    /// `fence/`: the drive's mark (its rollback counter), and the lease under which a storage node
+    /// last wrote to it.
     Fence,
     /// `journal/`: the journal of a PostgreSQL database.
     Journal,

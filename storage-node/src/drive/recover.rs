@@ -1,8 +1,11 @@
 //! Brings a drive's index up to date when the drive is opened.
 //!
-//! With a checkpoint, only the log from its *horizon* (the first position that it does not cover)
-//! is replayed. If the checkpoint is missing or inconsistent with the drive, the index is rebuilt
-//! from all segments and file names. The rebuild uses bounded memory if the drive is writable.
+//! The drive's log consists of *segment* files, whose records are puts of small fragments,
+//! *tombstones* (deletes) and *notes* (changes of large fragments' files). A *checkpoint* is a
+//! saved state of the index. With one, only the log from its *horizon* (the first position that it
+//! does not cover) is replayed. If the checkpoint is missing or inconsistent with the drive, the
+//! index is rebuilt from all segments and file names. The rebuild uses bounded memory if the drive
+//! is writable.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;

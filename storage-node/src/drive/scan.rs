@@ -1,9 +1,11 @@
-//! Scans segments sequentially, to build the index when a drive is opened and for compaction.
+//! Scans *segments* (the log files of small fragments) sequentially, to build the index when a
+//! drive is opened and for compaction.
 //!
 //! A record is accepted only if its header verifies for its exact position. A damaged range is
 //! reported, and skipped by searching for the next valid record. Records after the last sync known
 //! to have completed may be torn, so their payload is verified too. Those that fail were never
-//! acknowledged. If a segment ends with a summary, only the summary is read.
+//! acknowledged. If a segment ends with a *summary* (a copy of all record headers), only the
+//! summary is read.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -111,7 +113,7 @@ enum Refusal {
 }
 
 /// Reads and validates the segment header. Returns `None` if it is damaged, in which case the
-/// generation is taken from the records.
+/// segment's generation (its random id) is taken from the records.
 fn check_head(
     file: &dyn DiskFile,
     path: &str,

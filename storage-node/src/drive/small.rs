@@ -1,4 +1,7 @@
 //! Small fragments, stored as records in the drive's log.
+//!
+//! The log thread appends the records to shared *segment* files. This module passes writes and
+//! deletes to that thread, and reads records directly.
 
 use std::io;
 use std::sync::Arc;
@@ -97,7 +100,8 @@ pub(super) async fn delete(
     ask(core, &log, |done| Job::Delete(id.clone(), done)).await
 }
 
-/// Begins the creation or removal of a fragment's file, with a note in the log if the index needs one.
+/// Begins the creation or removal of a fragment's file, with an intent record in the log if the
+/// index needs one.
 pub(super) async fn begin_file_change(
     core: &Core,
     log: &mpsc::Sender<Job>,

@@ -1,7 +1,9 @@
-//! Tracks how much of each segment is still needed, in constant memory per segment.
+//! Tracks how much of each *segment* (a log file of small fragments) is still needed, in constant
+//! memory per segment.
 //!
-//! Live records are counted exactly. Needed tombstones are estimated from a sample. The estimate
-//! only decides when a segment is compacted, and compaction checks each tombstone itself.
+//! Live records are counted exactly. A *tombstone* (the record of a delete) is needed while an
+//! older segment may hold the deleted record. Needed tombstones are estimated from a sample. The
+//! estimate only decides when a segment is compacted, and compaction checks each tombstone itself.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Reads fragments for the scrub, to verify their checksums.
 //!
 //! Each call reads one piece of a fragment: at most [`PIECE_BYTES`], or one block if that is
-//! longer. It uses the same lane, checks and counters as any read. It asks for the data to be read
-//! from the device, because the page cache would hide corruption on disk.
+//! longer. It uses the same concurrency limit, checks and counters as any read. It asks for the
+//! data to be read from the device, because the page cache would hide corruption on disk.
 
 use std::sync::Arc;
 

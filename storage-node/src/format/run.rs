@@ -15,6 +15,9 @@
 //! ```
 //! The filter is a Bloom filter with all bits of a key in one word (Putze et al., "Cache-, hash- and space-efficient
 //! Bloom filters", 2007).
+//!
+//! A *segment* is a log file into which small fragments are packed. The index writes a new run at
+//! each *flush* of its in-memory changes.
 
 use std::ops::Range;
 

@@ -27,6 +27,9 @@
 //!
 //! "Synced up to" is the durable length of the segment when the record was written. Records before
 //! the highest such value were acknowledged. Later records may be torn and unacknowledged.
+//!
+//! Segments form the log into which a drive packs its small fragments. A *tombstone* deletes a
+//! fragment's records before its *horizon*, a position in the log.
 
 use holdfast_types::{DriveId, FragmentHeader, FragmentId, Layout};
 

@@ -11,6 +11,9 @@
 //!                       24  8 length of the heads
 //!                       32  8 CRC-64 of the summary so far
 //! ```
+//!
+//! A *segment* is a log file of small fragments, and a record's *head* is everything before its
+//! payload.
 
 use super::segment::{Record, decode_record_head};
 use super::u64_at;

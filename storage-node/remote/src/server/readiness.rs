@@ -1,8 +1,8 @@
 //! Tracks whether this node is intact, for `GET /health?whole`.
 //!
-//! A node is *intact* if stopping another node would be safe as far as its own fragments are
-//! concerned. Only a worker can determine that, because the node has no database. The worker sends
-//! its assessment while the node is being probed.
+//! A node is *intact* if it has its drives, all gateways of its region reach it, and no fragment
+//! waits to be rebuilt on it. Only a worker can determine that, because the node has no database.
+//! The worker sends its assessment while the node is being probed.
 
 use std::time::Duration;
 
