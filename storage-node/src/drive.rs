@@ -111,7 +111,7 @@ pub(crate) struct Core {
 impl Core {
     /// Records `failure` in the drive's health and converts it to a `StoreError`.
     fn fail(&self, failure: Failure) -> StoreError {
-        self.health.note(&failure, &self.counters);
+        self.health.record(&failure, &self.counters);
         failure.into_store_error(self.id)
     }
 
@@ -209,7 +209,7 @@ impl Core {
 
     /// Records `failure` in the drive's health.
     pub(crate) fn record_failure(&self, failure: &Failure) {
-        self.health.note(failure, &self.counters);
+        self.health.record(failure, &self.counters);
     }
 
     /// Waits for running modifications, rejects new ones, releases the drive's lock, and closes all

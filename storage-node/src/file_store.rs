@@ -28,7 +28,7 @@ use crate::staged::{PublishError, Staged};
 use crate::timeouts;
 use crate::zero_fill::ZeroFill;
 pub use files::AsyncFileStore;
-use limited::{LimitedRead, ask};
+use limited::{LimitedRead, with_timeout};
 
 /// The folders of a drive's file store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub struct ReadOnlyFileStore {
 /// An open file that is read without a timeout.
 struct OpenFile {
     file: Arc<dyn DiskFile>,
-    whose: Option<Arc<Core>>,
+    core: Option<Arc<Core>>,
     path: String,
 }
 
@@ -107,7 +107,7 @@ impl DriveFileStore {
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let core = self.drive.core_to_write().map_err(unavailable)?;
         let (from, to) = (path(self.folder, from)?, path(self.folder, to)?);
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         let renamed = core.tree().volume.rename_no_replace(&from, &to);
         renamed
             .during(Op::Rename, &to)
@@ -127,14 +127,14 @@ impl FileStore for DriveFileStore {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let shelf = Self::new(Arc::clone(&self.drive), self.folder);
-        ask(&self.drive.place(), move || shelf.list_without_limit())
+        let file_store = Self::new(Arc::clone(&self.drive), self.folder);
+        with_timeout(&self.drive.place(), move || file_store.list_without_limit())
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
         let (drive, place) = (Arc::clone(&self.drive), self.drive.place());
-        let file = ask(&place, move || {
+        let file = with_timeout(&place, move || {
             let core = drive.core_to_read().map_err(unavailable)?;
             let file = core.tree().volume.open(&path);
             let file = file
@@ -142,7 +142,7 @@ impl FileStore for DriveFileStore {
                 .map_err(|failure| core.fail_io(failure))?;
             Ok(OpenFile {
                 file,
-                whose: Some(core),
+                core: Some(core),
                 path,
             })
         })?;
@@ -152,7 +152,7 @@ impl FileStore for DriveFileStore {
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         let core = self.drive.core_to_write().map_err(unavailable)?;
         let staged = {
-            let _here = core.enter_io()?;
+            let _guard = core.enter_io()?;
             Staged::create(core.tree(), self.folder.name())
                 .map_err(|failure| core.fail_io(failure))?
         };
@@ -168,7 +168,7 @@ impl FileStore for DriveFileStore {
     fn remove(&self, name: &str) -> io::Result<()> {
         let core = self.drive.core_to_write().map_err(unavailable)?;
         path(self.folder, name)?;
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         let removed = core.tree().remove(self.folder.name(), name);
         removed.map_err(|failure| core.fail_io(failure))
     }
@@ -214,7 +214,10 @@ impl ReadOnlyFileStore {
     ///
     /// # Errors
     /// If `folder` can't be listed. A missing folder has no drives and is not an error.
-    pub fn below(folder: &Path, kept: FileStoreFolder) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
+    pub fn below(
+        folder: &Path,
+        subfolder: FileStoreFolder,
+    ) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
@@ -224,33 +227,33 @@ impl ReadOnlyFileStore {
             .map(|entry| Ok(entry?.path()))
             .collect::<io::Result<Vec<PathBuf>>>()?;
         // Open all drives in parallel, so that several hung disks cost only one timeout.
-        let looked = std::thread::scope(|scope| {
-            let looks: Vec<_> = paths
+        let results = std::thread::scope(|scope| {
+            let threads: Vec<_> = paths
                 .iter()
-                .map(|path| scope.spawn(move || Self::at(path, kept)))
+                .map(|path| scope.spawn(move || Self::at(path, subfolder)))
                 .collect();
-            looks
+            threads
                 .into_iter()
-                .map(|look| look.join())
+                .map(|thread| thread.join())
                 .collect::<Vec<_>>()
         });
-        let (mut shelves, mut silent) = (Vec::new(), Vec::new());
-        for (path, looked) in paths.into_iter().zip(looked) {
-            match looked {
-                Ok(Ok(shelf)) => shelves.push(shelf),
+        let (mut file_stores, mut unresponsive) = (Vec::new(), Vec::new());
+        for (path, results) in paths.into_iter().zip(results) {
+            match results {
+                Ok(Ok(file_store)) => file_stores.push(file_store),
                 Ok(Err(IdentityError::Io { source, .. }))
                     if source.kind() == io::ErrorKind::TimedOut =>
                 {
-                    silent.push(path);
+                    unresponsive.push(path);
                 }
                 Ok(Err(_)) => {}
                 Err(_) => {
-                    let what = format!("checking {} panicked", path.display());
-                    return Err(io::Error::other(what));
+                    let message = format!("checking {} panicked", path.display());
+                    return Err(io::Error::other(message));
                 }
             }
         }
-        Ok((shelves, silent))
+        Ok((file_stores, unresponsive))
     }
 }
 
@@ -265,16 +268,18 @@ impl FileStore for ReadOnlyFileStore {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let (volume, folder) = (Arc::clone(&self.volume), self.folder);
-        ask(&self.place, move || list(&*volume, folder).map_err(plain))
+        with_timeout(&self.place, move || {
+            list(&*volume, folder).map_err(to_io_error)
+        })
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
         let volume = Arc::clone(&self.volume);
-        let file = ask(&self.place, move || {
+        let file = with_timeout(&self.place, move || {
             Ok(OpenFile {
                 file: volume.open(&path)?,
-                whose: None,
+                core: None,
                 path,
             })
         })?;
@@ -294,9 +299,9 @@ impl OpenFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let read = self.file.read_at(buffer, offset);
         read.during(Op::Read, &self.path)
-            .map_err(|failure| match &self.whose {
+            .map_err(|failure| match &self.core {
                 Some(core) => core.fail_io(failure),
-                None => plain(failure),
+                None => to_io_error(failure),
             })
     }
 
@@ -340,9 +345,9 @@ impl FileWriter for NewFile {
     fn publish(&mut self, name: &str) -> io::Result<()> {
         let target = path(self.folder, name)?;
         let core = Arc::clone(&self.core);
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         let State::Staged(staged) = std::mem::replace(&mut self.state, State::Broken) else {
-            return Err(plain(broken(&self.path)));
+            return Err(to_io_error(broken(&self.path)));
         };
         match staged.publish(self.folder.name(), name) {
             Ok(file) => {
@@ -364,7 +369,7 @@ impl NewFile {
         core: &Core,
         step: impl FnOnce(&mut State) -> Result<(), Failure>,
     ) -> io::Result<()> {
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         step(&mut self.state).map_err(|failure| {
             self.state = State::Broken;
             core.fail_io(failure)
@@ -419,7 +424,7 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "the drive is open read-only")
 }
 
-fn plain(failure: Failure) -> io::Error {
+fn to_io_error(failure: Failure) -> io::Error {
     io::Error::new(failure.kind(), failure)
 }
 
@@ -431,7 +436,7 @@ fn unavailable(error: StoreError) -> io::Error {
 impl Core {
     fn fail_io(&self, failure: Failure) -> io::Error {
         self.record_failure(&failure);
-        plain(failure)
+        to_io_error(failure)
     }
 
     fn enter_io(&self) -> io::Result<impl Drop + use<'_>> {

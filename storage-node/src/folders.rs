@@ -69,7 +69,7 @@ type FolderId = (u64, u64);
 
 /// Returns the folder's [`FolderId`], or `None` if it is inaccessible.
 fn folder_id(path: &Path) -> Option<FolderId> {
-    let asked = path.to_owned();
-    let found = look(path, move || fs::metadata(asked)).ok()?.ok()?;
+    let target = path.to_owned();
+    let found = look(path, move || fs::metadata(target)).ok()?.ok()?;
     Some((found.dev(), found.ino()))
 }

@@ -283,11 +283,11 @@ pub(crate) fn read_from(volume: &dyn Volume, place: &str) -> Result<DriveIdentit
         },
     })?;
     decode(&bytes).map_err(|bad| match bad {
-        Bad::Newer(version) => IdentityError::Newer {
+        DecodeError::Newer(version) => IdentityError::Newer {
             place: place.to_owned(),
             version,
         },
-        Bad::Damaged(what) => IdentityError::Damaged {
+        DecodeError::Damaged(what) => IdentityError::Damaged {
             place: place.to_owned(),
             what,
         },
@@ -321,52 +321,54 @@ fn encode(identity: DriveIdentity) -> String {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Bad {
+enum DecodeError {
     Newer(u32),
     Damaged(&'static str),
 }
 
-fn decode(bytes: &[u8]) -> Result<DriveIdentity, Bad> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Bad::Damaged("it is not text"))?;
+fn decode(bytes: &[u8]) -> Result<DriveIdentity, DecodeError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| DecodeError::Damaged("it is not text"))?;
     // The checksum is last in every version and is checked first, so that a damaged version number
     // is never reported as a newer format.
     let (body, checksum) = text
         .rsplit_once("checksum ")
-        .ok_or(Bad::Damaged("it has no checksum"))?;
+        .ok_or(DecodeError::Damaged("it has no checksum"))?;
     if checksum != format!("{:016x}\n", checksum::of(body.as_bytes())) {
-        return Err(Bad::Damaged("its checksum does not match"));
+        return Err(DecodeError::Damaged("its checksum does not match"));
     }
     let mut lines = body.lines();
     if lines.next() != Some(MAGIC) {
-        return Err(Bad::Damaged("it does not begin with `holdfast-drive`"));
+        return Err(DecodeError::Damaged(
+            "it does not begin with `holdfast-drive`",
+        ));
     }
     let version = field(&mut lines, "version ")?;
     match version.parse() {
         Ok(VERSION) => v1::decode(&mut lines),
-        Ok(newer) if newer > VERSION => Err(Bad::Newer(newer)),
-        _ => Err(Bad::Damaged("its version is invalid")),
+        Ok(newer) if newer > VERSION => Err(DecodeError::Newer(newer)),
+        _ => Err(DecodeError::Damaged("its version is invalid")),
     }
 }
 
-fn field<'t>(lines: &mut std::str::Lines<'t>, name: &str) -> Result<&'t str, Bad> {
+fn field<'t>(lines: &mut std::str::Lines<'t>, name: &str) -> Result<&'t str, DecodeError> {
     lines
         .next()
         .and_then(|line| line.strip_prefix(name))
-        .ok_or(Bad::Damaged("a line is missing or out of order"))
+        .ok_or(DecodeError::Damaged("a line is missing or out of order"))
 }
 
 mod v1 {
     //! The first format: `cluster` and `drive`, one line each.
 
-    use super::{Bad, DriveIdentity, field};
+    use super::{DecodeError, DriveIdentity, field};
 
-    pub(super) fn decode(lines: &mut std::str::Lines<'_>) -> Result<DriveIdentity, Bad> {
-        let id = |_| Bad::Damaged("it contains an invalid id");
+    pub(super) fn decode(lines: &mut std::str::Lines<'_>) -> Result<DriveIdentity, DecodeError> {
+        let id = |_| DecodeError::Damaged("it contains an invalid id");
         let cluster = field(lines, "cluster ")?.parse().map_err(id)?;
         let drive = field(lines, "drive ")?.parse().map_err(id)?;
         match lines.next() {
             None => Ok(DriveIdentity { cluster, drive }),
-            Some(_) => Err(Bad::Damaged("it has an extra line")),
+            Some(_) => Err(DecodeError::Damaged("it has an extra line")),
         }
     }
 }
@@ -393,7 +395,7 @@ mod tests {
             let mut damaged = text.clone().into_bytes();
             damaged[at] ^= 1;
             assert!(
-                matches!(decode(&damaged), Err(Bad::Damaged(_))),
+                matches!(decode(&damaged), Err(DecodeError::Damaged(_))),
                 "byte {at}"
             );
             assert!(decode(&text.as_bytes()[..at]).is_err(), "cut at {at}");
@@ -416,7 +418,7 @@ mod tests {
     fn a_newer_format_says_so() {
         let body = "holdfast-drive\nversion 2\nsomething new\n";
         let text = format!("{body}checksum {:016x}\n", checksum::of(body.as_bytes()));
-        assert_eq!(decode(text.as_bytes()), Err(Bad::Newer(2)));
+        assert_eq!(decode(text.as_bytes()), Err(DecodeError::Newer(2)));
     }
 
     #[test]

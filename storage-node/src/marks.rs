@@ -35,7 +35,10 @@ impl LocalMarks {
         }
     }
 
-    fn shelf(&self, drive: DriveId) -> io::Result<(DriveFileStore, Arc<tokio::sync::Mutex<()>>)> {
+    fn file_store(
+        &self,
+        drive: DriveId,
+    ) -> io::Result<(DriveFileStore, Arc<tokio::sync::Mutex<()>>)> {
         let local = self.store.drive(drive).map_err(io::Error::other)?;
         let mut locks = self.locks.lock();
         let lock = Arc::clone(locks.entry(drive).or_default());
@@ -52,12 +55,12 @@ impl LocalMarks {
         for (drive, work) in all {
             results.insert(drive, Err(io::Error::from(io::ErrorKind::TimedOut)));
             match self
-                .shelf(drive)
-                .map(|(shelf, lock)| (shelf, lock.try_lock_owned()))
+                .file_store(drive)
+                .map(|(file_store, lock)| (file_store, lock.try_lock_owned()))
             {
-                Ok((shelf, Ok(guard))) => free.push(move || {
+                Ok((file_store, Ok(guard))) => free.push(move || {
                     let _until_done = guard;
-                    (drive, work(&shelf))
+                    (drive, work(&file_store))
                 }),
                 _ => busy.push(async move { (drive, self.on_disk(drive, work).await) }),
             }
@@ -72,12 +75,12 @@ impl LocalMarks {
         drive: DriveId,
         work: impl FnOnce(&DriveFileStore) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (shelf, lock) = self.shelf(drive)?;
+        let (file_store, lock) = self.file_store(drive)?;
         let done = tokio::time::timeout(DEADLINE, async {
             let guard = lock.lock_owned().await;
             let working = tokio::task::spawn_blocking(move || {
                 let _until_done = guard;
-                work(&shelf)
+                work(&file_store)
             });
             working.await.map_err(io::Error::other)?
         });
@@ -92,7 +95,7 @@ impl MarkStore for LocalMarks {
     }
 
     async fn advance(&self, drive: DriveId, from: Option<Mark>, to: Mark) -> io::Result<()> {
-        self.on_disk(drive, move |shelf| advance(shelf, from, to))
+        self.on_disk(drive, move |file_store| advance(file_store, from, to))
             .await
     }
 
@@ -104,8 +107,8 @@ impl MarkStore for LocalMarks {
     async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId> {
         let mut writes = Vec::new();
         for MarkChange { drive, from, to } in changes {
-            writes.push((drive, move |shelf: &DriveFileStore| {
-                advance(shelf, from, to)
+            writes.push((drive, move |file_store: &DriveFileStore| {
+                advance(file_store, from, to)
             }));
         }
         let mut results = self.on_disks(writes).await;
@@ -114,22 +117,22 @@ impl MarkStore for LocalMarks {
     }
 }
 
-fn read(shelf: &DriveFileStore) -> io::Result<Option<Mark>> {
-    Ok(newest(&shelf.list_without_limit()?))
+fn read(file_store: &DriveFileStore) -> io::Result<Option<Mark>> {
+    Ok(newest(&file_store.list_without_limit()?))
 }
 
-fn advance(shelf: &DriveFileStore, from: Option<Mark>, to: Mark) -> io::Result<()> {
-    let names = shelf.list_without_limit()?;
+fn advance(file_store: &DriveFileStore, from: Option<Mark>, to: Mark) -> io::Result<()> {
+    let names = file_store.list_without_limit()?;
     if newest(&names) != from || from.is_some_and(|from| from.counter >= to.counter) {
         return Err(io::Error::other("the drive's mark has changed"));
     }
     let name = format!("mark-{}-{}", to.epoch, to.counter);
     let mut older = names.iter().filter(|name| parse(name).is_some());
     match older.next() {
-        Some(old) => shelf.rename(old, &name)?,
-        None => shelf.create()?.publish(&name)?,
+        Some(old) => file_store.rename(old, &name)?,
+        None => file_store.create()?.publish(&name)?,
     }
-    older.try_for_each(|name| shelf.remove(name))
+    older.try_for_each(|name| file_store.remove(name))
 }
 
 fn newest(names: &[String]) -> Option<Mark> {

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::drive::LocalDrive;
-use crate::drive::verify::Looked;
+use crate::drive::verify::PieceCheck;
 use cursor::{Cursor, MAX_MARKS, Mark, Pass, Stored};
 
 /// What is wrong with a fragment.
@@ -100,7 +100,7 @@ pub enum ScrubStep {
 pub struct Scrub {
     drive: Arc<LocalDrive>,
     clock: Arc<dyn Clock>,
-    known: Option<Known>,
+    loaded: Option<LoadedCursor>,
     page: VecDeque<FragmentId>,
     /// The last fragment taken from a page.
     listed: Option<FragmentId>,
@@ -116,7 +116,7 @@ pub struct Scrub {
 }
 
 /// The scrub's position, once it has been loaded from the drive.
-struct Known {
+struct LoadedCursor {
     cursor: Cursor,
     stored: Stored,
 }
@@ -126,7 +126,7 @@ impl Scrub {
         Self {
             drive,
             clock,
-            known: None,
+            loaded: None,
             page: VecDeque::new(),
             listed: None,
             reading: None,
@@ -182,21 +182,21 @@ impl Scrub {
     pub async fn step(&mut self, report: &dyn ScrubReport) -> Result<ScrubStep, NotTaken> {
         let began = Instant::now();
         match self.try_step(report).await {
-            Ok(Moved::Done) => {
+            Ok(StepResult::Done) => {
                 self.is_away = false;
                 // Wake at a multiple of the interval, so that one timer serves the idle scrubs of
                 // all drives.
-                let past_ms = self.clock.now_ms() % LOOK_AGAIN.as_millis() as u64;
-                self.due = Instant::now() + LOOK_AGAIN - Duration::from_millis(past_ms);
+                let past_ms = self.clock.now_ms() % RECHECK_INTERVAL.as_millis() as u64;
+                self.due = Instant::now() + RECHECK_INTERVAL - Duration::from_millis(past_ms);
                 Ok(ScrubStep::Done)
             }
-            Ok(Moved::Read(bytes)) => {
+            Ok(StepResult::Read(bytes)) => {
                 self.is_away = false;
                 let now = Instant::now();
                 let worked = now - began;
                 let share = u32::from(self.share_percent);
                 let rest = worked * (100 - share) / share;
-                self.due = now + self.pace(bytes).max(rest);
+                self.due = now + self.target_duration(bytes).max(rest);
                 Ok(ScrubStep::More)
             }
             Err(Stop::NotTaken(error)) => Err(error),
@@ -205,29 +205,29 @@ impl Scrub {
                     tracing::debug!(drive = %self.drive.id(), %error, "scrub paused: the drive is unavailable");
                 }
                 self.is_away = true;
-                self.due = Instant::now() + LOOK_AGAIN;
+                self.due = Instant::now() + RECHECK_INTERVAL;
                 Ok(ScrubStep::Away)
             }
         }
     }
 
-    async fn try_step(&mut self, report: &dyn ScrubReport) -> Result<Moved, Stop> {
+    async fn try_step(&mut self, report: &dyn ScrubReport) -> Result<StepResult, Stop> {
         let now_ms = self.clock.now_ms();
         self.load(now_ms).await?;
         if self.drive.is_scrub_requested.load(Ordering::SeqCst) {
-            self.follow_request(now_ms);
+            self.start_requested_cycle(now_ms);
         }
         if self.is_resting(now_ms) {
-            self.show().await;
-            return Ok(Moved::Done);
+            self.publish_progress().await;
+            return Ok(StepResult::Done);
         }
-        if self.known.as_ref().is_some_and(|it| it.cursor.is_done) {
+        if self.loaded.as_ref().is_some_and(|it| it.cursor.is_done) {
             self.begin_cycle(now_ms);
         }
         let Some((fragment, first)) = self.next_fragment().await? else {
             report.flush(self.drive.id()).await?;
             self.end_cycle().await?;
-            return Ok(Moved::Done);
+            return Ok(StepResult::Done);
         };
         if first == 0 && self.saved.elapsed() >= SAVE_EVERY {
             report.flush(self.drive.id()).await?;
@@ -235,43 +235,43 @@ impl Scrub {
         }
         if !self.drive.is_listed(&fragment).await? {
             // Deleted since the page was listed.
-            self.verified(fragment, false).await?;
-            return Ok(Moved::Read(0));
+            self.finish_fragment(fragment, false).await?;
+            return Ok(StepResult::Read(0));
         }
         if first == 0 {
             self.segment = self.drive.forget_cache(&fragment, self.segment).await?;
         }
         let mut bytes = 0;
-        let finding = match self.drive.look(&fragment, first).await? {
-            Looked::Sound {
+        let finding = match self.drive.verify_piece(&fragment, first).await? {
+            PieceCheck::Intact {
                 bytes: read,
                 next: Some(next),
             } => {
                 self.reading = Some((fragment, next));
                 self.count(read);
-                return Ok(Moved::Read(read));
+                return Ok(StepResult::Read(read));
             }
-            Looked::Sound { bytes: read, .. } => {
+            PieceCheck::Intact { bytes: read, .. } => {
                 bytes = read;
                 None
             }
-            Looked::Corrupt => {
-                self.drive.note_corrupt(&fragment);
+            PieceCheck::Corrupt => {
+                self.drive.record_corrupt(&fragment);
                 Some(Finding::Corrupt)
             }
-            Looked::NotFound => Some(Finding::Missing),
+            PieceCheck::NotFound => Some(Finding::Missing),
         };
         if let Some(finding) = finding {
             tracing::warn!(drive = %self.drive.id(), fragment = %fragment, ?finding, "the scrub found a bad fragment");
             report.bad(self.drive.id(), &fragment, finding).await?;
         }
         self.count(bytes);
-        self.verified(fragment, finding.is_some()).await?;
-        Ok(Moved::Read(bytes))
+        self.finish_fragment(fragment, finding.is_some()).await?;
+        Ok(StepResult::Read(bytes))
     }
 
     async fn load(&mut self, now_ms: u64) -> Result<(), StoreError> {
-        if self.known.is_some() {
+        if self.loaded.is_some() {
             return Ok(());
         }
         let stored = self.drive.load_cursor().await?;
@@ -282,31 +282,31 @@ impl Scrub {
             },
             ..Cursor::default()
         });
-        self.known = Some(Known { cursor, stored });
-        self.show().await;
+        self.loaded = Some(LoadedCursor { cursor, stored });
+        self.publish_progress().await;
         Ok(())
     }
 
     /// Returns the target duration of a cycle.
     fn cycle_ms(&self) -> u64 {
-        let (share, of) = CYCLE_SHARE;
-        (self.drive.scrub_period_ms() / of * share).max(1)
+        let (share, denominator) = CYCLE_SHARE;
+        (self.drive.scrub_period_ms() / denominator * share).max(1)
     }
 
     fn is_resting(&self, now_ms: u64) -> bool {
-        self.known.as_ref().is_some_and(|known| {
-            let age_ms = now_ms.saturating_sub(known.cursor.now.began_ms);
+        self.loaded.as_ref().is_some_and(|loaded| {
+            let age_ms = now_ms.saturating_sub(loaded.cursor.now.began_ms);
             // A clock that was set back must not pause the scrub for longer than a cycle.
-            let is_ahead = known.cursor.now.began_ms > now_ms.saturating_add(self.cycle_ms());
-            known.cursor.is_done && age_ms < self.cycle_ms() && !is_ahead
+            let is_ahead = loaded.cursor.now.began_ms > now_ms.saturating_add(self.cycle_ms());
+            loaded.cursor.is_done && age_ms < self.cycle_ms() && !is_ahead
         })
     }
 
     /// Starts the requested cycle. A cycle that did not just begin is finished first, because
     /// regular requests would otherwise keep the scrub from reaching the newest fragments.
-    fn follow_request(&mut self, now_ms: u64) {
+    fn start_requested_cycle(&mut self, now_ms: u64) {
         self.is_urgent = true;
-        if let Some(Known { cursor, .. }) = &self.known
+        if let Some(LoadedCursor { cursor, .. }) = &self.loaded
             && (cursor.is_done || now_ms.abs_diff(cursor.now.began_ms) < RESTART_WITHIN_MS)
         {
             self.drive.is_scrub_requested.store(false, Ordering::SeqCst);
@@ -317,7 +317,7 @@ impl Scrub {
     fn begin_cycle(&mut self, now_ms: u64) {
         self.page.clear();
         (self.listed, self.reading, self.segment) = (None, None, None);
-        if let Some(Known { cursor, .. }) = &mut self.known {
+        if let Some(LoadedCursor { cursor, .. }) = &mut self.loaded {
             *cursor = Cursor {
                 cycles: cursor.cycles,
                 before: match cursor.is_done {
@@ -338,7 +338,7 @@ impl Scrub {
         if let Some(reading) = self.reading.clone() {
             return Ok(Some(reading));
         }
-        let Some(Known { cursor, .. }) = &self.known else {
+        let Some(LoadedCursor { cursor, .. }) = &self.loaded else {
             return Ok(None);
         };
         // Leave fragments written during this cycle to the next one. Otherwise a drive that is
@@ -370,20 +370,24 @@ impl Scrub {
     }
 
     fn count(&mut self, bytes: u64) {
-        if let Some(known) = &mut self.known {
-            known.cursor.bytes += bytes;
+        if let Some(loaded) = &mut self.loaded {
+            loaded.cursor.bytes += bytes;
         }
     }
 
-    async fn verified(&mut self, fragment: FragmentId, is_bad: bool) -> Result<(), StoreError> {
+    async fn finish_fragment(
+        &mut self,
+        fragment: FragmentId,
+        is_bad: bool,
+    ) -> Result<(), StoreError> {
         self.reading = None;
-        self.drive.count_looked(is_bad);
+        self.drive.count_verified(is_bad);
         let total = self.drive.fragment_count()?;
         let now_ms = self.clock.now_ms();
-        if let Some(Known { cursor, .. }) = &mut self.known {
+        if let Some(LoadedCursor { cursor, .. }) = &mut self.loaded {
             cursor.verified += 1;
             cursor.bad += u64::from(is_bad);
-            mark(
+            add_mark(
                 &mut cursor.now.marks,
                 now_ms,
                 &fragment,
@@ -392,14 +396,14 @@ impl Scrub {
             );
             cursor.after = Some(fragment);
         }
-        self.show().await;
+        self.publish_progress().await;
         Ok(())
     }
 
     async fn end_cycle(&mut self) -> Result<(), StoreError> {
         let total = self.drive.fragment_count()?;
         (self.listed, self.is_urgent) = (None, false);
-        if let Some(Known { cursor, .. }) = &mut self.known {
+        if let Some(LoadedCursor { cursor, .. }) = &mut self.loaded {
             cursor.is_done = true;
             cursor.cycles += 1;
             cursor.after = None;
@@ -408,7 +412,7 @@ impl Scrub {
                 "scrub cycle finished"
             );
         }
-        self.show().await;
+        self.publish_progress().await;
         self.save().await;
         Ok(())
     }
@@ -417,21 +421,21 @@ impl Scrub {
     /// restart.
     async fn save(&mut self) {
         self.saved = Instant::now();
-        let Some(known) = &mut self.known else {
+        let Some(loaded) = &mut self.loaded else {
             return;
         };
-        let stored = known.stored.clone();
-        match self.drive.save_cursor(known.cursor.clone(), stored).await {
-            Ok(stored) => known.stored = stored,
+        let stored = loaded.stored.clone();
+        match self.drive.save_cursor(loaded.cursor.clone(), stored).await {
+            Ok(stored) => loaded.stored = stored,
             Err(error) => {
                 tracing::debug!(drive = %self.drive.id(), %error, "can't save the scrub position");
             }
         }
     }
 
-    async fn show(&self) {
-        let (Some(Known { cursor, .. }), Ok(fragments)) =
-            (&self.known, self.drive.fragment_count())
+    async fn publish_progress(&self) {
+        let (Some(LoadedCursor { cursor, .. }), Ok(fragments)) =
+            (&self.loaded, self.drive.fragment_count())
         else {
             return;
         };
@@ -451,8 +455,9 @@ impl Scrub {
     }
 
     /// Returns how long reading `bytes` should take for the cycle to finish on schedule.
-    fn pace(&self, bytes: u64) -> Duration {
-        let Some(Known { cursor, .. }) = self.known.as_ref().filter(|_| !self.is_urgent) else {
+    fn target_duration(&self, bytes: u64) -> Duration {
+        let Some(LoadedCursor { cursor, .. }) = self.loaded.as_ref().filter(|_| !self.is_urgent)
+        else {
             return Duration::ZERO;
         };
         let total = self.drive.fragment_count().unwrap_or(0);
@@ -465,7 +470,7 @@ impl Scrub {
         let left_ms = ends_ms
             .saturating_sub(self.clock.now_ms())
             .clamp(1, self.cycle_ms());
-        let rate = (left_bytes.saturating_mul(1000) / left_ms).max(LEAST_BYTES_PER_SECOND);
+        let rate = (left_bytes.saturating_mul(1000) / left_ms).max(MIN_BYTES_PER_SECOND);
         Duration::from_secs_f64(bytes as f64 / rate as f64)
     }
 }
@@ -479,7 +484,7 @@ impl fmt::Debug for Scrub {
     }
 }
 
-enum Moved {
+enum StepResult {
     Read(u64),
     Done,
 }
@@ -503,7 +508,7 @@ impl From<NotTaken> for Stop {
 
 /// Records up to about [`MAX_MARKS`] evenly spaced points of a cycle. When there are too many,
 /// every second one is dropped.
-fn mark(marks: &mut Vec<Mark>, at_ms: u64, up_to: &FragmentId, verified: u64, total: u64) {
+fn add_mark(marks: &mut Vec<Mark>, at_ms: u64, up_to: &FragmentId, verified: u64, total: u64) {
     let every = (total / (MAX_MARKS as u64 / 2)).max(1);
     if !verified.is_multiple_of(every) {
         return;
@@ -549,7 +554,7 @@ fn verified_since(cursor: &Cursor, next: Option<&FragmentId>, now_ms: u64) -> u6
 /// The fraction of the period that a cycle is planned to take.
 const CYCLE_SHARE: (u64, u64) = (3, 4);
 /// The minimum scrub rate, so that a nearly empty drive finishes soon.
-const LEAST_BYTES_PER_SECOND: u64 = 1 << 20;
+const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
 /// The assumed mean fragment length until one has been read.
 const UNKNOWN_FRAGMENT_BYTES: u64 = 1 << 20;
 /// A request restarts a cycle that is younger than this. Each worker of a cluster forwards the same
@@ -560,7 +565,7 @@ const PAGE: usize = 500;
 /// How often the position is saved. At most this much work is repeated after a crash.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 /// The interval for checking whether the drive has returned or the next cycle is due.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
@@ -628,7 +633,7 @@ mod tests {
             let mut marks = Vec::new();
             // A drive that fills during the scrub has far more fragments than planned.
             for verified in 1..=5 * total {
-                mark(&mut marks, verified, &fragment(verified), verified, total);
+                add_mark(&mut marks, verified, &fragment(verified), verified, total);
             }
             assert!((1..=MAX_MARKS).contains(&marks.len()), "{total}");
             assert!(marks.is_sorted_by(|a, b| a.up_to < b.up_to && a.at_ms < b.at_ms));

@@ -1,6 +1,6 @@
 //! The fragment store over the drives of this machine.
 
-mod first_look;
+mod open_drives;
 
 use std::collections::BTreeMap;
 use std::io::PipeWriter;
@@ -28,10 +28,10 @@ use crate::format::segment;
 use crate::scrub::{Scrub, ScrubProgress};
 
 /// How often the clock of the disk timeouts advances.
-const PASS_EVERY: Duration = Duration::from_secs(1);
+const TICK_EVERY: Duration = Duration::from_secs(1);
 /// The maximum advance per tick, so that a pause of the process or machine is not blamed on the
 /// disks.
-const LONGEST_PASS: Duration = Duration::from_secs(2);
+const MAX_TICK: Duration = Duration::from_secs(2);
 /// How long a refresh waits for one drive. The refresh of a hung drive continues in the background.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -202,7 +202,7 @@ impl LocalStore {
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         Box::pin(async move {
             let store = Self::unopened(cluster, disks, config)?;
-            store.first_look().await;
+            store.open_drives().await;
             Ok(store)
         })
     }
@@ -293,10 +293,10 @@ impl LocalStore {
         tokio::spawn(async move {
             let mut last = Instant::now();
             loop {
-                tokio::time::sleep(PASS_EVERY).await;
+                tokio::time::sleep(TICK_EVERY).await;
                 let Some(store) = store.upgrade() else { return };
                 let now = Instant::now();
-                store.pass((now - last).min(LONGEST_PASS));
+                store.pass((now - last).min(MAX_TICK));
                 last = now;
             }
         });
@@ -356,13 +356,13 @@ impl LocalStore {
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
         // A hung drive stays in the state "not opened yet" and is rejected.
         let _in_time = tokio::time::timeout(REFRESH_TIMEOUT, opening).await;
-        let seen = drive.describe();
-        if seen.state != DriveState::Online {
+        let described = drive.describe();
+        if described.state != DriveState::Online {
             close(drive).await;
             return Err(AddError::Unusable {
                 drive: id,
-                state: seen.state,
-                reason: seen.reason,
+                state: described.state,
+                reason: described.reason,
             });
         }
         let is_new = {

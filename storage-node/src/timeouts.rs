@@ -20,76 +20,76 @@ use parking_lot::{Mutex, MutexGuard};
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// The paths with timed-out accesses that are still blocked, and the number of those accesses.
-static SILENT: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
+static BLOCKED: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
-fn silent() -> MutexGuard<'static, BTreeMap<String, usize>> {
-    SILENT.lock()
+fn blocked_paths() -> MutexGuard<'static, BTreeMap<String, usize>> {
+    BLOCKED.lock()
 }
 
 /// Returns whether an access to `place` has timed out and is still blocked.
 pub(crate) fn is_unresponsive(place: &str) -> bool {
-    silent().contains_key(place)
+    blocked_paths().contains_key(place)
 }
 
-/// Runs `look`, which accesses the disk at `place`, with a timeout and returns its result.
+/// Runs `access`, which accesses the disk at `place`, with a timeout and returns its result.
 ///
 /// # Errors
 /// `TimedOut` if the disk does not respond, although the access may still complete later. Another
 /// error if the thread can't be started or panics.
 pub(crate) fn within_limit<T: Send + 'static>(
     place: &str,
-    look: impl FnOnce() -> T + Send + 'static,
+    access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    within(place, LIMIT, look)
+    within(place, LIMIT, access)
 }
 
 fn within<T: Send + 'static>(
     place: &str,
     limit: Duration,
-    look: impl FnOnce() -> T + Send + 'static,
+    access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    let no_answer = || io::Error::new(io::ErrorKind::TimedOut, "its disk is not responding");
+    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "its disk is not responding");
     if is_unresponsive(place) {
-        return Err(no_answer());
+        return Err(timed_out());
     }
-    let (done, answer) = mpsc::sync_channel(1);
-    let is_given_up = Arc::new(AtomicBool::new(false));
-    let (asked, given_up) = (place.to_owned(), Arc::clone(&is_given_up));
+    let (done, receiver) = mpsc::sync_channel(1);
+    let is_abandoned = Arc::new(AtomicBool::new(false));
+    let (path, abandoned) = (place.to_owned(), Arc::clone(&is_abandoned));
     let thread = std::thread::Builder::new().name("look-at-drive".to_owned());
     thread.spawn(move || {
-        let found = catch_unwind(AssertUnwindSafe(look));
+        let result = catch_unwind(AssertUnwindSafe(access));
         // Hold the lock, so that the result is either delivered in time or arrives after the
         // timeout was recorded.
-        let mut silent = silent();
-        if given_up.load(Ordering::SeqCst) {
-            answered(&mut silent, &asked);
+        let mut blocked = blocked();
+        if abandoned.load(Ordering::SeqCst) {
+            release(&mut blocked, &path);
         }
         // A panic was already logged, and the caller may have stopped waiting.
-        let _ = found.map(|found| done.send(found));
+        let _ = result.map(|result| done.send(result));
     })?;
-    match answer.recv_timeout(limit) {
-        Ok(found) => return Ok(found),
+    match receiver.recv_timeout(limit) {
+        Ok(result) => return Ok(result),
         Err(RecvTimeoutError::Disconnected) => {
             return Err(io::Error::other("the drive check panicked"));
         }
         Err(RecvTimeoutError::Timeout) => {}
     }
-    let mut silent = silent();
-    if let Ok(found) = answer.try_recv() {
-        return Ok(found);
+    let mut blocked = blocked();
+    if let Ok(result) = receiver.try_recv() {
+        return Ok(result);
     }
-    is_given_up.store(true, Ordering::SeqCst);
-    *silent.entry(place.to_owned()).or_default() += 1;
-    drop(silent);
+    is_abandoned.store(true, Ordering::SeqCst);
+    *blocked.entry(place.to_owned()).or_default() += 1;
+    drop(blocked);
     tracing::warn!("{place} has not responded for {limit:?}: continuing without it until it does");
-    Err(no_answer())
+    Err(timed_out())
 }
 
-fn answered(silent: &mut BTreeMap<String, usize>, place: &str) {
-    if let Some(looks) = silent.get_mut(place) {
-        *looks -= 1;
-        if *looks == 0 {
-            silent.remove(place);
+fn release(blocked: &mut BTreeMap<String, usize>, place: &str) {
+    if let Some(count) = blocked.get_mut(place) {
+        *count -= 1;
+        if *count == 0 {
+            blocked.remove(place);
         }
     }
 }
@@ -101,14 +101,14 @@ mod tests {
     #[test]
     fn a_place_that_hangs_is_given_up_and_asked_again_once_it_answers() {
         assert_eq!(within_limit("here", || 7).unwrap(), 7);
-        let (answer, asked) = mpsc::channel::<()>();
-        let hanging = within("there", Duration::from_millis(1), move || asked.recv());
+        let (receiver, path) = mpsc::channel::<()>();
+        let hanging = within("there", Duration::from_millis(1), move || path.recv());
         assert_eq!(hanging.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert!(is_unresponsive("there"));
         let again: io::Result<()> = within_limit("there", || panic!("asked while it hangs"));
         assert_eq!(again.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert_eq!(within_limit("elsewhere", || 7).unwrap(), 7);
-        answer.send(()).unwrap();
+        receiver.send(()).unwrap();
         while is_unresponsive("there") {
             std::thread::yield_now();
         }

@@ -44,9 +44,9 @@ use tokio::time::{Instant, timeout};
 
 use self::link::Link;
 use self::own_node::CountedWriter;
-use self::reader::take_blocks;
-use self::seen::{Seen, awaited_cluster, usable_view};
-use self::sent::Sent;
+use self::reader::read_blocks;
+use self::seen::{DriveStates, awaited_cluster, usable_view};
+use self::sent::OutgoingBody;
 use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
@@ -104,14 +104,14 @@ struct Shared {
     /// The start time of the metadata read that `members` came from.
     members_as_of: RwLock<Option<Instant>>,
     links: RwLock<BTreeMap<String, Arc<Link>>>,
-    seen: RwLock<Arc<Seen>>,
+    drive_states: RwLock<Arc<DriveStates>>,
     /// The start time of the last poll of all nodes. The lock is held during a poll.
-    looked: tokio::sync::Mutex<Option<Instant>>,
+    polled_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Members {
     /// Whether both have the same nodes, drives, drive classes and draining drives.
-    fn are_the_same(&self, other: &Self) -> bool {
+    fn is_same_as(&self, other: &Self) -> bool {
         let ids = |members: &Self| -> BTreeSet<(DriveId, String, DriveClass)> {
             let drives = members.drives.iter();
             drives
@@ -124,7 +124,7 @@ impl Members {
 
 /// The link and zone through which a drive is reached.
 #[derive(Clone)]
-struct Place {
+struct DriveRoute {
     link: Arc<Link>,
     zone: Arc<Zone>,
 }
@@ -144,8 +144,8 @@ impl RemoteStore {
             members: RwLock::default(),
             members_as_of: RwLock::default(),
             links: RwLock::default(),
-            seen: RwLock::default(),
-            looked: tokio::sync::Mutex::default(),
+            drive_states: RwLock::default(),
+            polled_at: tokio::sync::Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -177,7 +177,7 @@ impl RemoteStore {
 
     /// Returns the drives of the regions that this view does not show.
     pub fn drives_elsewhere(&self) -> Vec<Drive> {
-        let drives = Arc::clone(&self.shared.seen.read().drives);
+        let drives = Arc::clone(&self.shared.drive_states.read().drives);
         let hidden = drives.iter().filter(|drive| !self.shows(&drive.region));
         hidden.cloned().collect()
     }
@@ -216,40 +216,40 @@ impl RemoteStore {
     /// Polls the state of every node. Should be called about once a second.
     #[boxed]
     pub async fn look(&self) {
-        let mut began = self.shared.looked.lock().await;
+        let mut began = self.shared.polled_at.lock().await;
         *began = Some(Instant::now());
-        self.ask_all().await;
+        self.poll_all().await;
     }
 
     /// Polls again if the members have changed since the last poll, so that the observed state is
     /// not older than the last call of [`set_members`](Self::set_members).
     #[boxed]
     pub async fn look_at_new_members(&self) {
-        let states = Arc::clone(&self.shared.seen.read());
+        let states = Arc::clone(&self.shared.drive_states.read());
         let members = Arc::clone(&self.shared.members.read());
-        if !states.members.are_the_same(&members) {
+        if !states.members.is_same_as(&members) {
             self.look_again().await;
         }
     }
 
-    async fn ask_all(&self) {
+    async fn poll_all(&self) {
         let (request, links) = {
             let links = self.shared.links.read();
             let members = Arc::clone(&self.shared.members.read());
             (members, links.values().cloned().collect::<Vec<_>>())
         };
-        join_all(links.iter().map(|link| link.look())).await;
+        join_all(links.iter().map(|link| link.poll())).await;
         let members = Arc::clone(&self.shared.members.read());
-        *self.shared.seen.write() = Arc::new(Seen {
+        *self.shared.drive_states.write() = Arc::new(DriveStates {
             members: request,
-            ..Seen::of(&members, &links, &self.shared.zones)
+            ..DriveStates::of(&members, &links, &self.shared.zones)
         });
-        for link in links.into_iter().filter(|link| link.has_answered()) {
+        for link in links.into_iter().filter(|link| link.has_responded()) {
             let view = link.view().ok();
             if let Some(cluster) = view.and_then(|view| awaited_cluster(&view, &members)) {
                 // Run in the background, because opening drives takes seconds and must not delay
                 // the polls of other nodes.
-                tokio::spawn(name_cluster(link, cluster));
+                tokio::spawn(announce_cluster(link, cluster));
             }
         }
     }
@@ -261,7 +261,7 @@ impl RemoteStore {
 
     /// Returns the drives that are reported by a node other than their recorded one.
     pub fn conflicts(&self) -> Vec<DriveConflict> {
-        let mut conflicts = self.shared.seen.read().conflicts.clone();
+        let mut conflicts = self.shared.drive_states.read().conflicts.clone();
         conflicts.retain(|it| self.shows(&it.recorded.region) || self.shows(&it.shown.region));
         conflicts
     }
@@ -306,7 +306,7 @@ impl RemoteStore {
     /// The node does not respond, or identifies itself as a different node.
     #[boxed]
     pub async fn ask(&self, node: &Member) -> Result<NodeView, Unreached> {
-        Link::new(node, &self.shared.peers).ask_view().await
+        Link::new(node, &self.shared.peers).request_status().await
     }
 
     /// Makes a node format some of its new folders as drives. Repeating the request returns the
@@ -323,7 +323,7 @@ impl RemoteStore {
     ) -> Result<Vec<Drive>, Unreached> {
         let request = TakeFolders { cluster, folders };
         Link::new(node, &self.shared.peers)
-            .tell("drives", &request)
+            .post_json("drives", &request)
             .await
     }
 
@@ -361,7 +361,7 @@ impl RemoteStore {
     pub async fn noted(&self, node: &str, findings: &[BadFragment]) -> Result<(), Unreached> {
         let link = self.shared.links.read().get(node).cloned();
         match link {
-            Some(link) => link.tell("findings/noted", &findings).await,
+            Some(link) => link.post_json("findings/noted", &findings).await,
             None => Ok(()),
         }
     }
@@ -376,19 +376,19 @@ impl RemoteStore {
             let assessment = Assessment { session, problems };
             let sent = timeout(
                 FINDINGS_DEADLINE,
-                link.tell::<()>("assessment", &assessment),
+                link.post_json::<()>("assessment", &assessment),
             );
             let _repeated_soon = sent.await;
         }
     }
 
     fn link(&self, drive: DriveId) -> Result<Arc<Link>, StoreError> {
-        self.place(drive).map(|route| route.link)
+        self.route_to(drive).map(|route| route.link)
     }
 
-    fn place(&self, drive: DriveId) -> Result<Place, StoreError> {
-        let states = Arc::clone(&self.shared.seen.read());
-        states.places.get(&drive).cloned().ok_or_else(|| {
+    fn route_to(&self, drive: DriveId) -> Result<DriveRoute, StoreError> {
+        let states = Arc::clone(&self.shared.drive_states.read());
+        states.routes.get(&drive).cloned().ok_or_else(|| {
             let known = states.drives.iter().find(|it| it.id == drive);
             StoreError::Unavailable {
                 drive,
@@ -403,10 +403,10 @@ impl RemoteStore {
 }
 
 /// Makes a node open its drives of this cluster.
-async fn name_cluster(link: Arc<Link>, cluster: ClusterId) {
+async fn announce_cluster(link: Arc<Link>, cluster: ClusterId) {
     let folders = Vec::new();
     let request = TakeFolders { cluster, folders };
-    if let Err(error) = link.tell::<Vec<Drive>>("drives", &request).await {
+    if let Err(error) = link.post_json::<Vec<Drive>>("drives", &request).await {
         tracing::debug!("naming the node's cluster failed and will be retried: {error}");
     }
 }
@@ -421,7 +421,7 @@ impl FragmentStore for RemoteStore {
         if header.is_empty() {
             return Err(StoreError::Contract("can't store an empty fragment"));
         }
-        let route = self.place(drive)?;
+        let route = self.route_to(drive)?;
         if let Some(store) = self
             .own_store(&route.link, Method::PUT, drive, &header.id)
             .await?
@@ -430,7 +430,7 @@ impl FragmentStore for RemoteStore {
             return Ok(Box::new(CountedWriter { writer, zone }));
         }
         let mut headers = HeaderMap::new();
-        name_generation(self.generation, &mut headers);
+        add_generation_header(self.generation, &mut headers);
         if self.writes_slowly {
             headers.insert(SLOW_WRITE, 1.into());
         }
@@ -448,7 +448,7 @@ impl FragmentStore for RemoteStore {
         if end.is_none_or(|end| end > header.blocks()) {
             return Err(StoreError::Contract("the requested blocks do not exist"));
         }
-        let Place { link, zone } = self.place(drive)?;
+        let DriveRoute { link, zone } = self.route_to(drive)?;
         let blocks = match self
             .own_store(&link, Method::GET, drive, &header.id)
             .await?
@@ -477,8 +477,8 @@ impl FragmentStore for RemoteStore {
         let path = fragment_path(drive, &header.id);
         let path = format!("{path}?first={first}&count=0&prefetch={count}");
         let describe = |headers: &mut HeaderMap| describe(header, headers);
-        let request = link.ask(Method::GET, &path, describe, Sent::nothing());
-        let response = answered(request.await, drive, &header.id)?;
+        let request = link.send(Method::GET, &path, describe, OutgoingBody::empty());
+        let response = or_store_error(request.await, drive, &header.id)?;
         Ok(match response.headers().contains_key(WAITED) {
             true => Prefetched::AfterWaiting,
             false => Prefetched::AtOnce,
@@ -495,13 +495,13 @@ impl FragmentStore for RemoteStore {
         let path = fragment_path(drive, &header.id);
         let path = format!("{path}?first={first}&count={count}&verify=");
         let link = self.link(drive)?;
-        let request = link.ask(
+        let request = link.send(
             Method::GET,
             &path,
             |it| describe(header, it),
-            Sent::nothing(),
+            OutgoingBody::empty(),
         );
-        let response = answered(request.await, drive, &header.id)?;
+        let response = or_store_error(request.await, drive, &header.id)?;
         Ok(response.headers().get(BAD_BLOCKS).map(|bad| {
             let position = bad.to_str().unwrap_or_default().split(',').next();
             first.saturating_add(position.and_then(|it| it.parse().ok()).unwrap_or(0))
@@ -516,8 +516,13 @@ impl FragmentStore for RemoteStore {
         let wanted: Vec<_> = headers.iter().map(WantedFragment::of).collect();
         let sent = serde_json::to_vec(&wanted).expect("texts and numbers are JSON");
         let path = format!("/v{PROTOCOL}/drives/{drive}/reads");
-        let Place { link, zone } = self.place(drive)?;
-        let request = link.ask(Method::POST, &path, |_| {}, Sent::Whole(sent.into()));
+        let DriveRoute { link, zone } = self.route_to(drive)?;
+        let request = link.send(
+            Method::POST,
+            &path,
+            |_| {},
+            OutgoingBody::Buffered(sent.into()),
+        );
         let response = match request.await {
             Ok(response) => response,
             Err(RequestError::Failed(failure)) => {
@@ -526,7 +531,7 @@ impl FragmentStore for RemoteStore {
             Err(RequestError::Unreached(error)) => return Err(io_error(drive, error)),
         };
         let lens = headers.iter().map(|header| header.block_len(0));
-        let blocks = take_blocks(response, 0, lens.collect(), drive).await?;
+        let blocks = read_blocks(response, 0, lens.collect(), drive).await?;
         for block in blocks.iter().flatten() {
             zone.count_read(block.len());
         }
@@ -536,8 +541,8 @@ impl FragmentStore for RemoteStore {
     async fn stat(&self, drive: DriveId, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
         let path = format!("{}?stat=", fragment_path(drive, id));
         let link = self.link(drive)?;
-        let request = link.ask(Method::GET, &path, |_| {}, Sent::nothing());
-        let response = answered(request.await, drive, id)?;
+        let request = link.send(Method::GET, &path, |_| {}, OutgoingBody::empty());
+        let response = or_store_error(request.await, drive, id)?;
         let described = described(id.clone(), response.headers());
         described.map_err(|failure| failure.into_store_error(drive, id))
     }
@@ -546,14 +551,14 @@ impl FragmentStore for RemoteStore {
         let path = fragment_path(drive, id);
         let link = self.link(drive)?;
         let mut time_headers = HeaderMap::new();
-        let result = link.date(&mut time_headers).await;
+        let result = link.add_deadline_headers(&mut time_headers).await;
         result.map_err(|error| RequestError::Unreached(error).into_store_error(drive, id))?;
         let describe = |headers: &mut HeaderMap| {
             headers.extend(time_headers);
-            name_generation(self.generation, headers);
+            add_generation_header(self.generation, headers);
         };
-        let request = link.ask(Method::DELETE, &path, describe, Sent::nothing());
-        let response = answered(request.await, drive, id)?;
+        let request = link.send(Method::DELETE, &path, describe, OutgoingBody::empty());
+        let response = or_store_error(request.await, drive, id)?;
         let deleted = response.headers().get(DELETED);
         match deleted.map(http::HeaderValue::as_bytes) {
             Some(b"removed") => Ok(Deleted::Removed),
@@ -575,7 +580,7 @@ impl FragmentStore for RemoteStore {
             let after = ids.last().or(after);
             let after = after.map_or_else(String::new, |after| format!("&after={after}"));
             let path = format!("{}?limit={page}{after}", fragments_path(drive));
-            let listed: Vec<String> = link.listed(&path, drive).await?;
+            let listed: Vec<String> = link.list_page(&path, drive).await?;
             let is_last = listed.len() < page;
             for id in listed {
                 ids.push(id.parse().map_err(|error| io_error(drive, error))?);
@@ -591,15 +596,15 @@ impl FragmentStore for RemoteStore {
     }
 
     fn drives(&self) -> Vec<Drive> {
-        let drives = Arc::clone(&self.shared.seen.read().drives);
+        let drives = Arc::clone(&self.shared.drive_states.read().drives);
         let shown = drives.iter().filter(|drive| self.shows(&drive.region));
         shown.cloned().collect()
     }
 
     fn known_drives(&self) -> Arc<Vec<Drive>> {
         match &self.region {
-            None => Arc::clone(&self.shared.seen.read().drives),
-            Some(region) => self.shared.seen.read().drives_in(region),
+            None => Arc::clone(&self.shared.drive_states.read().drives),
+            Some(region) => self.shared.drive_states.read().drives_in(region),
         }
     }
 
@@ -621,7 +626,7 @@ impl FragmentStore for RemoteStore {
 
     fn may_be_lost(&self, drive: DriveId) -> bool {
         let members = Arc::clone(&self.shared.members.read());
-        let states = Arc::clone(&self.shared.seen.read());
+        let states = Arc::clone(&self.shared.drive_states.read());
         let node = states.drives.iter().find(|it| it.id == drive);
         node.is_none_or(|drive| {
             // If a responding node reports a hung disk, that report is trusted.
@@ -631,20 +636,24 @@ impl FragmentStore for RemoteStore {
     }
 
     fn is_on_offline_node(&self, drive: DriveId) -> bool {
-        self.shared.seen.read().on_offline_nodes.contains(&drive)
+        self.shared
+            .drive_states
+            .read()
+            .on_offline_nodes
+            .contains(&drive)
     }
 
     fn is_near(&self, drive: DriveId) -> bool {
-        let states = self.shared.seen.read();
-        states.places.get(&drive).is_some_and(|it| it.zone.is_near)
+        let states = self.shared.drive_states.read();
+        states.routes.get(&drive).is_some_and(|it| it.zone.is_near)
     }
 
     fn region_count(&self) -> usize {
-        self.shared.seen.read().regions.len()
+        self.shared.drive_states.read().regions.len()
     }
 
     fn round_trip(&self, region: &Region) -> Option<Duration> {
-        let states = self.shared.seen.read();
+        let states = self.shared.drive_states.read();
         states
             .regions
             .get(region)?
@@ -653,9 +662,9 @@ impl FragmentStore for RemoteStore {
 
     fn round_trip_to(&self, drive: DriveId) -> Option<RoundTrip> {
         self.shared
-            .seen
+            .drive_states
             .read()
-            .places
+            .routes
             .get(&drive)?
             .link
             .round_trip()
@@ -674,23 +683,23 @@ impl FragmentStore for RemoteStore {
 
     async fn look_again(&self) {
         let request = Instant::now();
-        let mut began = self.shared.looked.lock().await;
+        let mut began = self.shared.polled_at.lock().await;
         // Concurrent callers that waited here share the result of one poll.
         if began.is_none_or(|began| began < request) {
             *began = Some(Instant::now());
-            self.ask_all().await;
+            self.poll_all().await;
         }
     }
 }
 
-fn name_generation(generation: Option<u64>, headers: &mut HeaderMap) {
+fn add_generation_header(generation: Option<u64>, headers: &mut HeaderMap) {
     if let Some(generation) = generation {
         headers.insert(GENERATION, generation.into());
     }
 }
 
 /// Converts the error of a request for a fragment into a store error.
-fn answered<T>(
+fn or_store_error<T>(
     response: Result<T, RequestError>,
     drive: DriveId,
     id: &FragmentId,

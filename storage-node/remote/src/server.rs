@@ -33,7 +33,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
-use self::answer::Answer;
+use self::answer::ResponseBody;
 use self::marks::Marks;
 use crate::message::{Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
 
@@ -95,18 +95,21 @@ impl NodeApi {
         Ok(store)
     }
 
-    fn health(&self, query: Option<&str>) -> Response<Answer> {
+    fn health(&self, query: Option<&str>) -> Response<ResponseBody> {
         let asks_intact = query.is_some_and(|it| it.trim_end_matches('=') == "whole");
         if !asks_intact || self.node.readiness.probe() {
-            return Response::new(Answer::text("ok\n"));
+            return Response::new(ResponseBody::text("ok\n"));
         }
         let text = "not intact, or not assessed by a worker yet: see this node's log\n";
-        let mut response = Response::new(Answer::text(text));
+        let mut response = Response::new(ResponseBody::text(text));
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         response
     }
 
-    async fn answer(&self, request: Request<RequestBody>) -> Result<Response<Answer>, Failure> {
+    async fn handle(
+        &self,
+        request: Request<RequestBody>,
+    ) -> Result<Response<ResponseBody>, Failure> {
         let (head, mut body) = request.into_parts();
         let path = head.uri.path();
         if path == HEALTH {
@@ -137,7 +140,9 @@ impl NodeApi {
             (&Method::GET, ["drives", drive, "mark"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                Ok(Answer::json(&self.marks.read_json(&store, drive).await?))
+                Ok(ResponseBody::json(
+                    &self.marks.read_json(&store, drive).await?,
+                ))
             }
             (&Method::POST, ["drives", drive, "mark"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
@@ -145,15 +150,19 @@ impl NodeApi {
                 self.marks
                     .advance(&store, drive, read_json(body).await?)
                     .await?;
-                Ok(Answer::json(&()))
+                Ok(ResponseBody::json(&()))
             }
             (&Method::POST, ["marks", "read"]) => {
                 let (store, drives) = (self.node.opened_store()?, read_json(body).await?);
-                Ok(Answer::json(&self.marks.read_all(&store, drives).await))
+                Ok(ResponseBody::json(
+                    &self.marks.read_all(&store, drives).await,
+                ))
             }
             (&Method::POST, ["marks", "advance"]) => {
                 let (store, changes) = (self.node.opened_store()?, read_json(body).await?);
-                Ok(Answer::json(&self.marks.advance_all(&store, changes).await))
+                Ok(ResponseBody::json(
+                    &self.marks.advance_all(&store, changes).await,
+                ))
             }
             (&Method::POST, ["drives", drive, "reads"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
@@ -165,7 +174,7 @@ impl NodeApi {
                 let check = check.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
                 let is_finished = store.check_files(drive, check).await?;
-                let mut response = Answer::done();
+                let mut response = ResponseBody::done();
                 if !is_finished {
                     *response.status_mut() = StatusCode::ACCEPTED;
                 }
@@ -173,7 +182,7 @@ impl NodeApi {
             }
             (&Method::POST, ["spool"]) => {
                 self.node.spool.renew(&read_json(body).await?);
-                Ok(Answer::json(&()))
+                Ok(ResponseBody::json(&()))
             }
             (&Method::POST, ["spool", blob]) => {
                 let blob = blob.parse().map_err(Failure::invalid)?;
@@ -187,7 +196,7 @@ impl NodeApi {
                 self.node
                     .readiness
                     .record(read_json(body).await?, self.session());
-                Ok(Answer::json(&()))
+                Ok(ResponseBody::json(&()))
             }
             (&Method::GET, ["node"]) => {
                 let mut view = self.node.view();
@@ -196,34 +205,36 @@ impl NodeApi {
                     view.certificate_lifetime_seconds = Some(certificate.lifetime_seconds);
                     view.wants_renewal = certificate.wants_renewal;
                 }
-                Ok(Answer::json(&view))
+                Ok(ResponseBody::json(&view))
             }
-            (&Method::GET, ["certificate"]) => Ok(Answer::json(&self.peers.certificate_chain())),
+            (&Method::GET, ["certificate"]) => {
+                Ok(ResponseBody::json(&self.peers.certificate_chain()))
+            }
             (&Method::POST, ["certificate"]) => {
                 let chain: String = read_json(body).await?;
                 let accepted = self.peers.accept_renewal(&chain);
                 accepted.map_err(Failure::invalid)?;
-                Ok(Answer::json(&()))
+                Ok(ResponseBody::json(&()))
             }
             (&Method::POST, ["drives"]) => {
                 let TakeFolders { cluster, folders } = read_json(body).await?;
                 let drives = self.node.take_folders(cluster, folders).await;
-                Ok(Answer::json(&drives.map_err(Failure::invalid)?))
+                Ok(ResponseBody::json(&drives.map_err(Failure::invalid)?))
             }
             (&Method::POST, ["scrub"]) => {
                 read_json::<()>(body).await?;
                 if let Some(store) = self.node.store() {
                     store.request_scrub();
                 }
-                Ok(Answer::json(&()))
+                Ok(ResponseBody::json(&()))
             }
-            (&Method::GET, ["stats"]) => {
-                Ok(Answer::json(&self.node.opened_store()?.stats_and_scrubs()))
-            }
-            (&Method::GET, ["findings"]) => Ok(Answer::json(&self.node.findings.all())),
+            (&Method::GET, ["stats"]) => Ok(ResponseBody::json(
+                &self.node.opened_store()?.stats_and_scrubs(),
+            )),
+            (&Method::GET, ["findings"]) => Ok(ResponseBody::json(&self.node.findings.all())),
             (&Method::POST, ["findings", "noted"]) => {
-                self.node.findings.noted(read_json(body).await?);
-                Ok(Answer::json(&()))
+                self.node.findings.acknowledge(read_json(body).await?);
+                Ok(ResponseBody::json(&()))
             }
             (&Method::DELETE, ["drives", drive, "fragments", fragment]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
@@ -243,7 +254,7 @@ impl NodeApi {
             (_, ["drives", drive, kind @ ("slips" | "journal"), name @ ..]) if name.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                slips::answer(store, drive, kind, name.first().copied(), &head, body).await
+                slips::handle(store, drive, kind, name.first().copied(), &head, body).await
             }
             (_, ["drives", drive, "fragments", fragment @ ..]) if fragment.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
@@ -254,7 +265,7 @@ impl NodeApi {
                 if head.headers.contains_key(SLOW_WRITE) {
                     body.allow_pauses(SLOW_WRITE_PAUSE);
                 }
-                fragments::answer(&store, drive, fragment, &head, body).await
+                fragments::handle(&store, drive, fragment, &head, body).await
             }
             _ => Err(Failure::invalid(format!(
                 "there is no {} {}",
@@ -277,23 +288,23 @@ async fn read_json<T: DeserializeOwned>(body: RequestBody) -> Result<T, Failure>
 }
 
 impl HttpService for NodeApi {
-    type Body = Answer;
+    type Body = ResponseBody;
 
     /// Requests are logged at debug level, because each process polls every second and each object
     /// takes several requests.
     const LOG_LEVEL: Level = Level::DEBUG;
     const SPLICES: bool = true;
 
-    async fn call(&self, request: Request<RequestBody>) -> Response<Answer> {
+    async fn call(&self, request: Request<RequestBody>) -> Response<ResponseBody> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        self.answer(request).await.unwrap_or_else(|failure| {
+        self.handle(request).await.unwrap_or_else(|failure| {
             tracing::debug!(%method, path, ?failure, "a node request failed");
-            Answer::failure(&failure)
+            ResponseBody::failure(&failure)
         })
     }
 
-    fn refuse(&self, refusal: Refusal, _: RequestId) -> Response<Answer> {
-        let mut response = Answer::failure(&Failure::invalid(refusal));
+    fn refuse(&self, refusal: Refusal, _: RequestId) -> Response<ResponseBody> {
+        let mut response = ResponseBody::failure(&Failure::invalid(refusal));
         *response.status_mut() = refusal.status();
         response
     }

@@ -113,7 +113,7 @@ impl Source<'_> {
                     }
                 }
                 Err(failure) => {
-                    core.health.note(&failure, &core.counters);
+                    core.health.record(&failure, &core.counters);
                     failed = failed.or(Some(failure));
                     blocks_read.push(None);
                 }
@@ -134,7 +134,7 @@ impl Source<'_> {
         failed: &mut Option<Failure>,
     ) -> Vec<Option<Bytes>> {
         self.read_run(number, 1).unwrap_or_else(|failure| {
-            core.health.note(&failure, &core.counters);
+            core.health.record(&failure, &core.counters);
             failed.get_or_insert(failure);
             vec![None]
         })

@@ -125,7 +125,7 @@ impl Appender {
                 moved: Vec::new(),
             }),
             Err(failure) => {
-                self.core.health.note(&failure, &self.core.counters);
+                self.core.health.record(&failure, &self.core.counters);
                 self.pin(victim);
                 None
             }
@@ -189,7 +189,7 @@ impl Appender {
         match &record.body {
             Body::Put { header, table } => {
                 let old = self.core.packed(&header.id)?;
-                let Some(old) = old.filter(|old| old.at == record.place.at) else {
+                let Some(old) = old.filter(|old| old.at == record.origin.at) else {
                     return Ok(());
                 };
                 let payload = compaction
@@ -200,10 +200,12 @@ impl Appender {
                     return Ok(());
                 }
                 self.ensure_active()?;
-                let place = self.next_place();
-                let len = self.buffer.add_put(place, header, table, &[payload.into()]);
+                let origin = self.next_origin();
+                let len = self
+                    .buffer
+                    .add_put(origin, header, table, &[payload.into()]);
                 let new = Packed {
-                    at: place.at,
+                    at: origin.at,
                     len,
                     oldest: old.oldest,
                 };
@@ -216,8 +218,8 @@ impl Appender {
             Body::Tombstone(tombstone) => {
                 if self.is_needed(tombstone, compaction.victim) {
                     self.ensure_active()?;
-                    let place = self.next_place();
-                    tombstones.push(self.add_tombstone(place, tombstone));
+                    let origin = self.next_origin();
+                    tombstones.push(self.add_tombstone(origin, tombstone));
                 }
             }
             // Notes (records of changes to fragment files) are not copied, because a checkpoint
@@ -246,7 +248,7 @@ impl Appender {
             return self.pin(victim);
         }
         if let Err(failure) = self.core.tree.remove(SEGMENTS, &segment::file_name(victim)) {
-            self.core.health.note(&failure, &self.core.counters);
+            self.core.health.record(&failure, &self.core.counters);
             return self.pin(victim);
         }
         self.segments.remove(&victim);

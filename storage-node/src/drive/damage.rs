@@ -21,7 +21,7 @@ pub(super) struct Damage {
 }
 
 impl Damage {
-    pub(super) fn note(&mut self, id: &FragmentId, now: Instant) {
+    pub(super) fn record(&mut self, id: &FragmentId, now: Instant) {
         self.found
             .retain(|(other, at)| other != id && now < *at + WEEK);
         self.found.push_back((id.clone(), now));
@@ -53,12 +53,12 @@ mod tests {
     fn many_different_fragments_within_a_week_mark_a_drive_for_a_week() {
         let id = || -> FragmentId { format!("{}.here.0.0", BlobId::generate()).parse().unwrap() };
         let (mut damage, start, same) = (Damage::default(), Instant::now(), id());
-        (0..2 * DAMAGED_THRESHOLD).for_each(|_| damage.note(&same, start));
+        (0..2 * DAMAGED_THRESHOLD).for_each(|_| damage.record(&same, start));
         assert_eq!(damage.reason(|| start), None);
         let later = start + WEEK;
-        (1..DAMAGED_THRESHOLD).for_each(|_| damage.note(&id(), later));
+        (1..DAMAGED_THRESHOLD).for_each(|_| damage.record(&id(), later));
         assert_eq!(damage.reason(|| later), None);
-        damage.note(&id(), later);
+        damage.record(&id(), later);
         assert!(damage.reason(|| later + WEEK / 2).is_some());
         assert_eq!(damage.reason(|| later + WEEK), None);
     }

@@ -229,7 +229,7 @@ impl Health {
 
     /// Counts a fragment that is corrupt or has disappeared.
     pub(super) fn record_damage(&self, id: &FragmentId) {
-        self.conditions.lock().damage.note(id, Instant::now());
+        self.conditions.lock().damage.record(id, Instant::now());
     }
 
     pub(crate) fn record_good_read(&self) {
@@ -238,7 +238,7 @@ impl Health {
     }
 
     /// Updates the counters and the drive's state after a failed operation.
-    pub(crate) fn note(&self, failure: &Failure, counters: &Counters) {
+    pub(crate) fn record(&self, failure: &Failure, counters: &Counters) {
         if is_closed(&failure.source) {
             return;
         }

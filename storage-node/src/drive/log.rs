@@ -281,7 +281,7 @@ impl Appender {
         }
         let notes = self.core.index.take_notes();
         for note in &notes {
-            self.buffer.add_note(self.next_place(), note);
+            self.buffer.add_note(self.next_origin(), note);
         }
         let mut deleted = HashSet::new();
         let effects = admitted.into_iter();
@@ -303,14 +303,14 @@ impl Appender {
     fn encode(&mut self, job: Job, deleted: &mut HashSet<FragmentId>) -> Option<Effect> {
         Some(match job {
             Job::Put(put, done) => {
-                let place = self.next_place();
+                let origin = self.next_origin();
                 let len = self
                     .buffer
-                    .add_put(place, &put.header, &put.table, &put.blocks);
+                    .add_put(origin, &put.header, &put.table, &put.blocks);
                 let packed = Packed {
-                    at: place.at,
+                    at: origin.at,
                     len,
-                    oldest: place.at.segment,
+                    oldest: origin.at.segment,
                 };
                 Effect::Put {
                     put,
@@ -342,23 +342,23 @@ impl Appender {
                     is_present: None,
                     files: 0,
                 };
-                self.buffer.add_note(self.next_place(), &note);
+                self.buffer.add_note(self.next_origin(), &note);
                 Effect::Note(done)
             }
         })
     }
 
     fn encode_delete(&mut self, id: FragmentId, was: Packed) -> DeletedRecord {
-        let place = self.next_place();
+        let origin = self.next_origin();
         let (oldest, newest) = (was.oldest, was.at.segment);
         let tombstone = Tombstone {
             id: id.clone(),
-            horizon: place.at,
+            horizon: origin.at,
             oldest,
             newest,
-            killed_len: was.len,
+            deleted_len: was.len,
         };
-        let tombstone_range = self.add_tombstone(place, &tombstone);
+        let tombstone_range = self.add_tombstone(origin, &tombstone);
         DeletedRecord {
             id,
             was,
@@ -369,10 +369,10 @@ impl Appender {
     /// Puts a tombstone into the buffer.
     pub(super) fn add_tombstone(
         &mut self,
-        place: DriveLocation,
+        origin: DriveLocation,
         tombstone: &Tombstone,
     ) -> TombstoneRange {
-        self.buffer.add_tombstone(place, tombstone);
+        self.buffer.add_tombstone(origin, tombstone);
         TombstoneRange {
             oldest: tombstone.oldest,
             newest: tombstone.newest,
@@ -380,7 +380,7 @@ impl Appender {
     }
 
     /// Returns the position that the next buffered record will have.
-    pub(super) fn next_place(&self) -> DriveLocation {
+    pub(super) fn next_origin(&self) -> DriveLocation {
         let active = self
             .active
             .as_ref()
@@ -470,7 +470,7 @@ impl Appender {
             .during(Op::Truncate, &active.path)
             .and_then(|()| self.core.tree.sync_file(&*active.file, &active.path));
         if let Err(failure) = cut {
-            self.core.health.note(&failure, &self.core.counters);
+            self.core.health.record(&failure, &self.core.counters);
         }
     }
 

@@ -90,7 +90,7 @@ pub(super) fn open(
     })?;
     let tree = Arc::new(Tree::new(volume, Arc::clone(&drive.counters)));
     // A drive that can't be written can still be read.
-    let tidied = tidy(&tree).inspect_err(|failure| drive.health.note(failure, &drive.counters));
+    let tidied = tidy(&tree).inspect_err(|failure| drive.health.record(failure, &drive.counters));
     let is_writable = tidied.is_ok() && !drive.health.is_broken();
     let owner = Owner {
         tree: Arc::clone(&tree),
@@ -101,7 +101,7 @@ pub(super) fn open(
     let recovered = recover(&owner, &drive.health, is_writable).map_err(|unusable| {
         let reason = match unusable {
             Unusable::Failed(failure) => {
-                drive.health.note(&failure, &drive.counters);
+                drive.health.record(&failure, &drive.counters);
                 format!("{location} can't be read: {failure}")
             }
             Unusable::Newer { name, version } => format!(

@@ -15,9 +15,9 @@ use crate::format::fragment_file::{Geometry, HEAD_LEN};
 use crate::format::segment;
 
 /// A prefetch that takes longer than this plus 1 ns per byte has waited for a seek.
-const QUICK_WITH_SEEKS: Duration = Duration::from_millis(3);
+const MAX_QUICK_WITH_SEEKS: Duration = Duration::from_millis(3);
 /// The same threshold for flash, which stays below it even when busy.
-const QUICK_ON_FLASH: Duration = Duration::from_millis(100);
+const MAX_QUICK_ON_FLASH: Duration = Duration::from_millis(100);
 
 impl LocalDrive {
     pub(crate) async fn prefetch(
@@ -62,12 +62,12 @@ fn load(
         }
     }
     let bytes = ranges.iter().map(|range| range.end - range.start).sum();
-    let quick = match core.reads_seek() {
-        true => QUICK_WITH_SEEKS,
-        false => QUICK_ON_FLASH,
+    let threshold = match core.reads_seek() {
+        true => MAX_QUICK_WITH_SEEKS,
+        false => MAX_QUICK_ON_FLASH,
     };
     Ok(
-        match began.elapsed() > quick + Duration::from_nanos(bytes) {
+        match began.elapsed() > threshold + Duration::from_nanos(bytes) {
             true => Prefetched::AfterWaiting,
             false => Prefetched::AtOnce,
         },

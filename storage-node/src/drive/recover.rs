@@ -34,13 +34,13 @@ pub(super) struct Recovered {
 }
 
 /// Why a checkpoint was not used.
-enum Unused {
+enum CheckpointError {
     /// The index must be rebuilt, for this reason.
     Stale(String),
     Unusable(Unusable),
 }
 
-impl From<Failure> for Unused {
+impl From<Failure> for CheckpointError {
     fn from(failure: Failure) -> Self {
         match is_disk_fault(&failure) {
             true => Self::Stale(failure.to_string()),
@@ -63,11 +63,11 @@ pub(super) fn recover(
     let replay = match resumed {
         Ok(Some(replay)) => replay,
         Ok(None) => rebuild(owner, health, &numbers, is_writable)?,
-        Err(Unused::Stale(reason)) => {
+        Err(CheckpointError::Stale(reason)) => {
             tracing::warn!(drive = %owner.drive, reason, "rebuilding the drive's index");
             rebuild(owner, health, &numbers, is_writable)?
         }
-        Err(Unused::Unusable(unusable)) => return Err(unusable),
+        Err(CheckpointError::Unusable(unusable)) => return Err(unusable),
     };
     health.set_index_damaged(false);
     owner.tree.counters.bad_records.set(replay.damaged);
@@ -87,11 +87,11 @@ fn resume<'r>(
     health: &'r Health,
     numbers: &'r [u64],
     is_writable: bool,
-) -> Result<Option<Replay<'r>>, Unused> {
+) -> Result<Option<Replay<'r>>, CheckpointError> {
     let Some(loaded) = index::load(owner)? else {
         return Ok(None);
     };
-    let is_writable = is_writable && noted(owner, health, loaded.tidy(&owner.tree));
+    let is_writable = is_writable && check_result(owner, health, loaded.tidy(&owner.tree));
     let horizon = loaded.checkpoint.horizon;
     let mut replay = Replay {
         horizon: Some(horizon),
@@ -102,29 +102,38 @@ fn resume<'r>(
     };
     let (covered, later) = numbers.split_at(numbers.partition_point(|it| *it < horizon.segment));
     if let Some(number) = covered.iter().find(|it| !replay.segments.contains_key(it)) {
-        return Err(Unused::Stale(format!("segment {number:x} is not in it")));
+        return Err(CheckpointError::Stale(format!(
+            "segment {number:x} is not in it"
+        )));
     }
     replay.check_damaged(covered)?;
     for (expected, number) in (horizon.segment..).zip(later) {
         if *number != expected {
-            return Err(Unused::Stale(format!("segment {expected:x} is missing")));
+            return Err(CheckpointError::Stale(format!(
+                "segment {expected:x} is missing"
+            )));
         }
-        let contents = replay.read(*number).map_err(Unused::Unusable)?;
+        let contents = replay.read(*number).map_err(CheckpointError::Unusable)?;
         if contents.damaged > 0 {
-            return Err(Unused::Stale(format!("segment {number:x} is damaged")));
+            return Err(CheckpointError::Stale(format!(
+                "segment {number:x} is damaged"
+            )));
         }
         replay.apply(*number, contents)?;
     }
-    let is_gone = |number: &u64| numbers.binary_search(number).is_err();
-    let mut gone = replay.segments.iter().filter(|(it, _)| is_gone(it));
-    if let Some((number, _)) = gone.find(|(at, it)| it.live_records > 0 || **at >= horizon.segment)
+    let is_missing = |number: &u64| numbers.binary_search(number).is_err();
+    let mut missing = replay.segments.iter().filter(|(it, _)| is_missing(it));
+    if let Some((number, _)) =
+        missing.find(|(at, it)| it.live_records > 0 || **at >= horizon.segment)
     {
-        return Err(Unused::Stale(format!("segment {number:x} is missing")));
+        return Err(CheckpointError::Stale(format!(
+            "segment {number:x} is missing"
+        )));
     }
-    replay.segments.retain(|number, _| !is_gone(number));
+    replay.segments.retain(|number, _| !is_missing(number));
     // Holdfast never removes a folder of fragments, but a file system check or an operator may.
     if replay.files > 0 && owner.tree.list(FRAGMENTS)?.is_empty() {
-        return Err(Unused::Stale(format!("{FRAGMENTS}/ is empty")));
+        return Err(CheckpointError::Stale(format!("{FRAGMENTS}/ is empty")));
     }
     replay.set_counts();
     replay.check_changing()?;
@@ -139,7 +148,7 @@ fn rebuild<'r>(
 ) -> Result<Replay<'r>, Unusable> {
     let mut is_writable = is_writable;
     if let Err(failure) = index::discard(&owner.tree) {
-        health.note(&failure, &owner.tree.counters);
+        health.record(&failure, &owner.tree.counters);
         // Continue only if the drive is now read-only. Changes under an old checkpoint would make
         // the next opening load a wrong index.
         if !health.is_broken() {
@@ -183,8 +192,8 @@ fn rebuild<'r>(
 }
 
 /// Records any failure and returns whether `done` succeeded. An unwritable drive can still be read.
-fn noted(owner: &Owner, health: &Health, done: Result<(), Failure>) -> bool {
-    done.inspect_err(|failure| health.note(failure, &owner.tree.counters))
+fn check_result(owner: &Owner, health: &Health, done: Result<(), Failure>) -> bool {
+    done.inspect_err(|failure| health.record(failure, &owner.tree.counters))
         .is_ok()
 }
 
@@ -239,13 +248,13 @@ impl<'r> Replay<'r> {
     /// Rereads the segments that were damaged when they were indexed. If the cause, such as a bad
     /// cable, has been fixed, they hold records that the index lacks and that compaction would
     /// delete.
-    fn check_damaged(&mut self, covered: &[u64]) -> Result<(), Unused> {
+    fn check_damaged(&mut self, covered: &[u64]) -> Result<(), CheckpointError> {
         for number in covered {
             if self.segments.get(number).is_some_and(|it| it.is_damaged) {
-                let contents = self.read(*number).map_err(Unused::Unusable)?;
+                let contents = self.read(*number).map_err(CheckpointError::Unusable)?;
                 if !contents.segment.is_damaged {
                     let reason = format!("segment {number:x} is no longer damaged");
-                    return Err(Unused::Stale(reason));
+                    return Err(CheckpointError::Stale(reason));
                 }
                 self.damaged += contents.damaged;
             }
@@ -259,7 +268,7 @@ impl<'r> Replay<'r> {
         let segment = self.segments.entry(number).or_insert(contents.segment);
         (segment.len, segment.is_damaged) = (len, is_damaged);
         for record in contents.records {
-            let (at, len) = (record.place.at, record.len() as u32);
+            let (at, len) = (record.origin.at, record.len() as u32);
             match record.body {
                 _ if self.horizon.is_some_and(|horizon| at < horizon) => {}
                 Body::Put { header, .. } => self.put(header.id, at, len)?,
@@ -278,8 +287,8 @@ impl<'r> Replay<'r> {
             // interrupted.
             Some(Slot::Packed(older)) => {
                 self.remove_live(older.at.segment, older.len);
-                let is_left = self.numbers.binary_search(&older.at.segment).is_ok();
-                if is_left || older.oldest != older.at.segment {
+                let still_exists = self.numbers.binary_search(&older.at.segment).is_ok();
+                if still_exists || older.oldest != older.at.segment {
                     oldest = older.oldest;
                 }
             }
@@ -300,7 +309,7 @@ impl<'r> Replay<'r> {
         if let Some(segment) = self.segments.get_mut(&at.segment) {
             segment.tombstones.add(TombstoneRange { oldest, newest });
         }
-        if let Some((segment, len)) = self.killed_by(&tombstone, at)? {
+        if let Some((segment, len)) = self.deleted_by(&tombstone, at)? {
             self.remove_live(segment, len);
             self.index.set(tombstone.id, None);
         }
@@ -310,11 +319,11 @@ impl<'r> Replay<'r> {
     /// Returns the segment and length of the live record that a tombstone deletes. After a
     /// checkpoint the tombstone itself usually has this information, which saves a random read for
     /// each delete.
-    fn killed_by(&self, it: &Tombstone, at: Position) -> Result<Option<(u64, u32)>, Failure> {
+    fn deleted_by(&self, it: &Tombstone, at: Position) -> Result<Option<(u64, u32)>, Failure> {
         let is_covered = (self.horizon).is_some_and(|horizon| it.newest < horizon.segment);
-        if is_covered && it.killed_len > 0 && !self.index.is_recent(&it.id) {
+        if is_covered && it.deleted_len > 0 && !self.index.is_recent(&it.id) {
             // A tombstone that compaction moved already took effect at its original position.
-            return Ok((it.horizon == at).then_some((it.newest, it.killed_len)));
+            return Ok((it.horizon == at).then_some((it.newest, it.deleted_len)));
         }
         Ok(match self.index.get(&it.id)? {
             Some(Slot::Packed(live)) if live.at < it.horizon => Some((live.at.segment, live.len)),
@@ -366,13 +375,13 @@ impl<'r> Replay<'r> {
             return Ok(());
         }
         self.is_writable = self.writer.can_flush()
-            && noted(self.owner, self.health, self.writer.flush().map(drop));
+            && check_result(self.owner, self.health, self.writer.flush().map(drop));
         while self.is_writable && self.writer.has_merge_to_do() {
             match self.writer.merge_step() {
                 Ok(()) => {}
                 Err(WriteError::Damaged(failure)) => return Err(failure),
                 Err(WriteError::Failed(failure)) => {
-                    self.is_writable = noted(self.owner, self.health, Err(failure));
+                    self.is_writable = check_result(self.owner, self.health, Err(failure));
                 }
             }
         }

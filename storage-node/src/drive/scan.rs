@@ -82,13 +82,13 @@ pub(super) fn read(
     if Some(number) == newest {
         // If the previous process exited after a failed sync, the page cache may hold data that is
         // not on disk. So read its active segment from the disk.
-        note(tree, health, tree.sync_file(&*file, &path));
+        record_result(tree, health, tree.sync_file(&*file, &path));
         file.forget_cache();
     }
     let (version, generation) = match check_head(&*file, &path, number, drive) {
         Ok(head) => head.map(|head| (head.version, head.generation)).unzip(),
-        Err(Refusal::Newer(version)) => return Err(Unusable::Newer { name, version }),
-        Err(Refusal::Foreign) => {
+        Err(HeadError::Newer(version)) => return Err(Unusable::Newer { name, version }),
+        Err(HeadError::Foreign) => {
             tracing::error!(%drive, segment = name, "ignoring a segment that belongs to another drive");
             return Ok(Contents {
                 segment: Segment::foreign(file.len_bytes().unwrap_or(0)),
@@ -101,13 +101,13 @@ pub(super) fn read(
     Ok(scan_one(tree, health, scanner)?)
 }
 
-fn note(tree: &Tree, health: &Health, done: Result<(), Failure>) {
+fn record_result(tree: &Tree, health: &Health, done: Result<(), Failure>) {
     if let Err(failure) = done {
-        health.note(&failure, &tree.counters);
+        health.record_result(&failure, &tree.counters);
     }
 }
 
-enum Refusal {
+enum HeadError {
     Newer(u16),
     Foreign,
 }
@@ -119,20 +119,20 @@ fn check_head(
     path: &str,
     number: u64,
     drive: DriveId,
-) -> Result<Option<SegmentHead>, Refusal> {
+) -> Result<Option<SegmentHead>, HeadError> {
     let mut page = vec![0; HEAD_LEN];
     let Ok(count) = file.read_at(&mut page, 0) else {
         return Ok(None);
     };
     match segment::decode_head(&page[..count]) {
-        Err(BadHead::Newer(version)) => Err(Refusal::Newer(version)),
+        Err(BadHead::Newer(version)) => Err(HeadError::Newer(version)),
         Err(BadHead::Damaged) => {
             tracing::warn!(%drive, segment = path, "segment has a damaged header");
             Ok(None)
         }
         Ok(head) if head.drive == drive && head.segment == number => Ok(Some(head)),
         Ok(head) if mutant::active(Mutant::SkipIdentity) => Ok(Some(head)),
-        Ok(_) => Err(Refusal::Foreign),
+        Ok(_) => Err(HeadError::Foreign),
     }
 }
 
@@ -143,26 +143,26 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
     }
     let mut has_read_errors = !scanner.failures.is_empty();
     for failure in scanner.failures.drain(..) {
-        health.note(&failure, &tree.counters);
+        health.record_result(&failure, &tree.counters);
     }
-    let proven = match scanner.summary {
+    let synced_to = match scanner.summary {
         Some(_) => scanner.end,
         None => {
-            (records.iter().map(|record| record.place.synced_to).max()).unwrap_or(HEAD_LEN as u64)
+            (records.iter().map(|record| record.origin.synced_to).max()).unwrap_or(HEAD_LEN as u64)
         }
     };
     if records
         .iter()
-        .any(|record| record.place.at.offset >= proven)
+        .any(|record| record.origin.at.offset >= synced_to)
     {
         // After a process kill, these records may be only in the page cache. They must be durable
         // before they are indexed.
-        note(tree, health, tree.sync_file(&*scanner.file, &scanner.path));
+        record_result(tree, health, tree.sync_file(&*scanner.file, &scanner.path));
     }
     let damaged = scanner
         .damaged
         .iter()
-        .filter(|stretch| stretch.start < proven)
+        .filter(|stretch| stretch.start < synced_to)
         .count();
     if damaged > 0 {
         let (segment, stretches) = (&scanner.path, &scanner.damaged);
@@ -177,13 +177,13 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
         .version
         .or_else(|| records.iter().any(is_long).then_some(Version::V2));
     records.retain(|record| {
-        let offset = record.place.at.offset;
-        if offset < proven {
+        let offset = record.origin.at.offset;
+        if offset < synced_to {
             return true;
         }
-        let is_whole = scanner.is_whole(record);
-        has_read_errors |= is_whole.is_err();
-        let is_torn = !is_whole.unwrap_or(false);
+        let is_intact = scanner.is_intact(record);
+        has_read_errors |= is_intact.is_err();
+        let is_torn = !is_intact.unwrap_or(false);
         if is_torn {
             tracing::info!(segment = scanner.path, offset, "torn record");
         }
@@ -274,7 +274,7 @@ impl Scanner {
             if let Some(record) = segment::decode_record(head, at, generation)
                 && at.offset + record.len() as u64 <= self.end
             {
-                self.generation.get_or_insert(record.place.generation);
+                self.generation.get_or_insert(record.origin.generation);
                 self.at += record.len() as u64;
                 return Ok(Some(record));
             }
@@ -304,8 +304,8 @@ impl Scanner {
     /// Returns `len` bytes at `at`, or fewer at the end of the file.
     fn bytes(&mut self, at: u64, len: usize) -> Result<&[u8], Failure> {
         let len = len.min((self.end - at) as usize);
-        let held = self.window_at..self.window_at + self.window.len() as u64;
-        if !held.contains(&at) || at + len as u64 > held.end {
+        let loaded = self.window_at..self.window_at + self.window.len() as u64;
+        if !loaded.contains(&at) || at + len as u64 > loaded.end {
             self.load(at / PAGE as u64 * PAGE as u64)?;
         }
         let start = (at - self.window_at) as usize;
@@ -353,7 +353,7 @@ impl Scanner {
     }
 
     /// Returns whether all blocks of a record match their checksums.
-    fn is_whole(&self, record: &Record) -> Result<bool, Failure> {
+    fn is_intact(&self, record: &Record) -> Result<bool, Failure> {
         let Body::Put { header, table } = &record.body else {
             return Ok(true);
         };

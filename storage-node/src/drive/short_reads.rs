@@ -2,7 +2,7 @@
 //!
 //! Waking a thread costs three times as much as reading a cached record. So a read first yields to
 //! the other tasks on its thread, and all reads queued by then go to one blocking thread, across
-//! drives. A slow drive cannot stall the others: a read that has not started after [`PATIENCE`]
+//! drives. A slow drive cannot stall the others: a read that has not started after [`MAX_QUEUE_WAIT`]
 //! gets its own thread, and so does every read while reads are slow.
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout};
 /// Longer reads get their own thread.
 pub(super) const SHORT_READ_BYTES: u64 = 384 << 10;
 /// How long a read waits behind others before it gets its own thread.
-const PATIENCE: Duration = Duration::from_millis(1);
+const MAX_QUEUE_WAIT: Duration = Duration::from_millis(1);
 /// A read that takes longer than this plus 1 ns per byte has waited for a disk or for the CPU.
-const QUICK: Duration = Duration::from_micros(100);
+const MAX_QUICK_READ: Duration = Duration::from_micros(100);
 /// A slow read adds this to [`ShortReads::slowness`] and a fast read subtracts 1, so one slow read
 /// in eight is tolerated.
 const SLOW_WEIGHT: u32 = 7;
@@ -29,7 +29,7 @@ const SLOWNESS_LIMIT: u32 = 4 * SLOW_WEIGHT;
 #[derive(Default)]
 pub(crate) struct ShortReads {
     /// Weak references, so that a cancelled read is skipped.
-    gathered: Mutex<Vec<Weak<Job>>>,
+    queued: Mutex<Vec<Weak<Job>>>,
     /// A leaky bucket of slow reads.
     slowness: AtomicU32,
 }
@@ -67,13 +67,13 @@ impl ShortReads {
         if self.slowness.load(Ordering::Relaxed) > SLOWNESS_LIMIT {
             return spawn_blocking(timed).await.ok();
         }
-        let (done, mut answer) = oneshot::channel();
+        let (done, mut result) = oneshot::channel();
         let job = Arc::new(Job(Mutex::new(Some(Box::new(move || {
             drop(done.send(timed()))
         })))));
-        self.gathered.lock().push(Arc::downgrade(&job));
+        self.queued.lock().push(Arc::downgrade(&job));
         yield_now().await;
-        let batch = std::mem::take(&mut *self.gathered.lock());
+        let batch = std::mem::take(&mut *self.queued.lock());
         let is_first = batch
             .first()
             .is_some_and(|first| first.as_ptr() == Arc::as_ptr(&job));
@@ -86,19 +86,19 @@ impl ShortReads {
             });
         }
         if !is_first {
-            if let Ok(answer) = timeout(PATIENCE, &mut answer).await {
-                return answer.ok();
+            if let Ok(result) = timeout(MAX_QUEUE_WAIT, &mut result).await {
+                return result.ok();
             }
             if !job.has_begun() {
                 let job = Arc::clone(&job);
                 spawn_blocking(move || job.run());
             }
         }
-        answer.await.ok()
+        result.await.ok()
     }
 
     fn record(&self, took: Duration) {
-        let next = |level: u32| match took > QUICK {
+        let next = |level: u32| match took > MAX_QUICK_READ {
             true => Some((level + SLOW_WEIGHT).min(2 * SLOWNESS_LIMIT)),
             false => level.checked_sub(1),
         };
@@ -114,7 +114,7 @@ mod tests {
 
     use futures::future::join_all;
 
-    use super::{Arc, Duration, Ordering, QUICK, SLOWNESS_LIMIT, ShortReads};
+    use super::{Arc, Duration, MAX_QUICK_READ, Ordering, SLOWNESS_LIMIT, ShortReads};
 
     #[tokio::test(start_paused = true)]
     async fn reads_that_come_together_share_a_thread() {
@@ -147,7 +147,7 @@ mod tests {
             reads.slowness.load(Ordering::Relaxed) > SLOWNESS_LIMIT
         };
         assert!(!repeat(1, Duration::from_secs(1)), "one pause");
-        assert!(repeat(1000, 2 * QUICK));
-        assert!(!repeat(SLOWNESS_LIMIT, QUICK));
+        assert!(repeat(1000, 2 * MAX_QUICK_READ));
+        assert!(!repeat(SLOWNESS_LIMIT, MAX_QUICK_READ));
     }
 }

@@ -23,7 +23,7 @@ use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, MAX_RECORD_HEAD, Record, put_head_len};
 
 /// Maximum number of index lookups for a record that compaction moves concurrently.
-const LOOKS: usize = 8;
+const MAX_LOOKUPS: usize = 8;
 
 /// Collects a small fragment in memory and passes it to the log at the commit.
 pub(super) struct SmallWriter {
@@ -75,21 +75,21 @@ impl FragmentWriter for SmallWriter {
                 "commit before all blocks were written",
             ));
         }
-        ask(&core, &log, |done| Job::Put(put, done)).await
+        submit(&core, &log, |done| Job::Put(put, done)).await
     }
 }
 
 /// Sends a job to the log thread and waits for the result, unless the drive becomes unresponsive.
-async fn ask<T>(
+async fn submit<T>(
     core: &Core,
     log: &mpsc::Sender<Job>,
     job: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Job,
 ) -> Result<T, StoreError> {
-    let (done, answer) = oneshot::channel();
+    let (done, result) = oneshot::channel();
     let sent = core.health.unless_unresponsive(log.send(job(done))).await?;
     sent.map_err(|_| core.health.stopped())?;
-    let answer = core.health.unless_unresponsive(answer).await?;
-    answer.unwrap_or_else(|_| Err(core.health.stopped()))
+    let result = core.health.unless_unresponsive(result).await?;
+    result.unwrap_or_else(|_| Err(core.health.stopped()))
 }
 
 pub(super) async fn delete(
@@ -97,7 +97,7 @@ pub(super) async fn delete(
     log: mpsc::Sender<Job>,
     id: &FragmentId,
 ) -> Result<Deleted, StoreError> {
-    ask(core, &log, |done| Job::Delete(id.clone(), done)).await
+    submit(core, &log, |done| Job::Delete(id.clone(), done)).await
 }
 
 /// Begins the creation or removal of a fragment's file, with an intent record in the log if the
@@ -109,11 +109,11 @@ pub(super) async fn begin_file_change(
 ) -> (FileChange, Result<(), StoreError>) {
     let change = core.index.begin_change(id);
     // On a drive that has only files, nothing else wakes the log's thread for the first checkpoint.
-    let noted = match change.needs_note || core.index.recent_len() >= core.config.index_changes {
-        true => ask(core, log, |done| Job::Note(id.clone(), done)).await,
+    let logged = match change.needs_note || core.index.recent_len() >= core.config.index_changes {
+        true => submit(core, log, |done| Job::Note(id.clone(), done)).await,
         false => Ok(()),
     };
-    (change, noted)
+    (change, logged)
 }
 
 /// A record up to this size is read in one call with its header. Like a prefetch, that takes one
@@ -130,7 +130,7 @@ struct Opened {
 /// Opens the segment that holds `id`. Retries with the new location if compaction moved the record
 /// and removed the segment after the lookup.
 fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, StoreError> {
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_LOOKUPS {
         let path = format!("{SEGMENTS}/{}", segment::file_name(packed.at.segment));
         match core.tree.volume.open(&path) {
             Ok(file) => return Ok(Opened { file, path, packed }),
@@ -224,10 +224,10 @@ pub(super) fn read(
     // Deleting a long record frees its pages, which then read as zeros. Do not report that as
     // corruption.
     if segment::is_long(found.len()) {
-        let now = core.packed(&header.id)?;
-        let now = now.ok_or_else(|| core.not_found(&header.id))?;
-        if now.at != opened.packed.at {
-            return read(core, header, now, first, count, cache);
+        let current = core.packed(&header.id)?;
+        let current = current.ok_or_else(|| core.not_found(&header.id))?;
+        if current.at != opened.packed.at {
+            return read(core, header, current, first, count, cache);
         }
     }
     source.verify(core, first, table, &mut blocks);

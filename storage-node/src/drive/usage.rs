@@ -40,7 +40,7 @@ pub(crate) struct TombstoneRange {
 
 impl TombstoneRange {
     /// Marks a tombstone that is no longer needed. No segment has the number 0.
-    const IDLE: Self = Self {
+    const UNNEEDED: Self = Self {
         oldest: 0,
         newest: 0,
     };
@@ -70,7 +70,7 @@ impl TombstoneSample {
         let needed = self
             .sample
             .iter()
-            .filter(|it| **it != TombstoneRange::IDLE)
+            .filter(|it| **it != TombstoneRange::UNNEEDED)
             .count();
         let bytes = self.count * TOMBSTONE_RECORD_LEN as u64 * needed as u64;
         bytes.checked_div(self.sample.len() as u64).unwrap_or(0)
@@ -131,7 +131,7 @@ pub(super) fn drop_unneeded_tombstones(
     removed: Option<u64>,
 ) {
     let numbers: Vec<u64> = segments.keys().copied().collect();
-    let is_idle = |tombstone_range: &TombstoneRange| {
+    let is_unneeded = |tombstone_range: &TombstoneRange| {
         let range = tombstone_range.oldest..=tombstone_range.newest;
         removed.is_none_or(|removed| range.contains(&removed))
             && (numbers.get(numbers.partition_point(|number| *number < tombstone_range.oldest)))
@@ -140,8 +140,8 @@ pub(super) fn drop_unneeded_tombstones(
     let sampled = segments
         .values_mut()
         .flat_map(|it| &mut it.tombstones.sample);
-    for tombstone_range in sampled.filter(|tombstone_range| is_idle(tombstone_range)) {
-        *tombstone_range = TombstoneRange::IDLE;
+    for tombstone_range in sampled.filter(|tombstone_range| is_unneeded(tombstone_range)) {
+        *tombstone_range = TombstoneRange::UNNEEDED;
     }
 }
 

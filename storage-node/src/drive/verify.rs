@@ -23,9 +23,9 @@ const PIECE_BYTES: u64 = 1 << 20;
 
 /// The result of verifying one piece of a fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Looked {
+pub(crate) enum PieceCheck {
     /// The piece is intact.
-    Sound {
+    Intact {
         /// Bytes that were read.
         bytes: u64,
         /// The next block to verify, or `None` at the end of the fragment.
@@ -73,37 +73,41 @@ impl LocalDrive {
     ///
     /// Errors: the result is unknown because the drive is unavailable or the process lacks a
     /// resource.
-    pub(crate) async fn look(&self, id: &FragmentId, first: u64) -> Result<Looked, StoreError> {
+    pub(crate) async fn verify_piece(
+        &self,
+        id: &FragmentId,
+        first: u64,
+    ) -> Result<PieceCheck, StoreError> {
         let header = match self.stat(id).await {
             Ok(header) => header,
-            Err(error) => return self.judge(error),
+            Err(error) => return self.classify_error(error),
         };
-        let count = piece(&header, first);
+        let count = blocks_per_piece(&header, first);
         match self.read(&header, first, count, Cache::Bypass).await {
-            Ok(read) if read.blocks.iter().any(Option::is_none) => Ok(Looked::Corrupt),
+            Ok(read) if read.blocks.iter().any(Option::is_none) => Ok(PieceCheck::Corrupt),
             Ok(read) => {
                 let bytes = read.blocks.iter().flatten().map(|b| b.len() as u64).sum();
                 self.counters.scrubbed_bytes.add(bytes);
                 let next = first + count;
-                Ok(Looked::Sound {
+                Ok(PieceCheck::Intact {
                     bytes,
                     next: (next < header.blocks()).then_some(next),
                 })
             }
-            Err(error) => self.judge(error),
+            Err(error) => self.classify_error(error),
         }
     }
 
     /// Converts a read error to a finding about the fragment, or returns it if it is inconclusive.
-    fn judge(&self, error: StoreError) -> Result<Looked, StoreError> {
+    fn classify_error(&self, error: StoreError) -> Result<PieceCheck, StoreError> {
         match &error {
-            StoreError::NotFound { .. } => Ok(Looked::NotFound),
-            StoreError::Corrupt { .. } => Ok(Looked::Corrupt),
+            StoreError::NotFound { .. } => Ok(PieceCheck::NotFound),
+            StoreError::Corrupt { .. } => Ok(PieceCheck::Corrupt),
             // If the error has made the drive faulty, blame the drive and not the fragment.
             StoreError::Io { source, .. } if self.health.check_readable().is_ok() => {
                 let failure = source.get_ref().and_then(|e| e.downcast_ref::<Failure>());
                 match failure {
-                    Some(failure) if is_disk_fault(failure) => Ok(Looked::Corrupt),
+                    Some(failure) if is_disk_fault(failure) => Ok(PieceCheck::Corrupt),
                     _ => Err(error),
                 }
             }
@@ -112,12 +116,12 @@ impl LocalDrive {
     }
 
     /// Records damage that the scrub found. Unlike a read, it also counts a fragment that can't be read.
-    pub(crate) fn note_corrupt(&self, id: &FragmentId) {
+    pub(crate) fn record_corrupt(&self, id: &FragmentId) {
         self.health.record_damage(id);
     }
 
     /// Counts a fragment that was verified completely or found bad.
-    pub(crate) fn count_looked(&self, found_bad: bool) {
+    pub(crate) fn count_verified(&self, found_bad: bool) {
         self.counters.scrubbed_fragments.one();
         if found_bad {
             self.counters.scrub_findings.one();
@@ -183,7 +187,7 @@ impl LocalDrive {
     }
 }
 
-fn piece(header: &FragmentHeader, first: u64) -> u64 {
+fn blocks_per_piece(header: &FragmentHeader, first: u64) -> u64 {
     let at_once = (PIECE_BYTES / u64::from(header.layout.block_len()).max(1)).max(1);
     at_once.min(header.blocks().saturating_sub(first))
 }

@@ -27,31 +27,32 @@ impl AsyncFileStore {
         drive: DriveId,
         work: impl FnOnce(&dyn FileStore) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let shelves = match self {
+        let file_stores = match self {
             Self::Open(store, folder) => store.shelves(*folder),
-            Self::Listed(shelves) => shelves.clone(),
+            Self::Listed(file_stores) => file_stores.clone(),
         };
-        let shelf = shelves.into_iter().find(|it| it.drive() == drive);
-        let shelf = shelf.ok_or(io::ErrorKind::NotFound)?;
-        tokio::task::spawn_blocking(move || work(&*shelf)).await?
+        let file_store = file_stores.into_iter().find(|it| it.drive() == drive);
+        let file_store = file_store.ok_or(io::ErrorKind::NotFound)?;
+        tokio::task::spawn_blocking(move || work(&*file_store)).await?
     }
 }
 
 #[async_trait]
 impl JournalStore for AsyncFileStore {
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
-        self.on_disk(drive, |shelf| shelf.list()).await
+        self.on_disk(drive, |file_store| file_store.list()).await
     }
 
     async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes> {
         let name = name.to_owned();
-        self.on_disk(drive, move |shelf| read(shelf, &name)).await
+        self.on_disk(drive, move |file_store| read(file_store, &name))
+            .await
     }
 
     async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
         let name = name.to_owned();
-        let write = move |shelf: &dyn FileStore| {
-            let mut file = shelf.create()?;
+        let write = move |file_store: &dyn FileStore| {
+            let mut file = file_store.create()?;
             file.append(&content)?;
             file.publish(&name)
         };
@@ -60,12 +61,13 @@ impl JournalStore for AsyncFileStore {
 
     async fn remove(&self, drive: DriveId, name: &str) -> io::Result<()> {
         let name = name.to_owned();
-        self.on_disk(drive, move |shelf| shelf.remove(&name)).await
+        self.on_disk(drive, move |file_store| file_store.remove(&name))
+            .await
     }
 }
 
-fn read(shelf: &dyn FileStore, name: &str) -> io::Result<Bytes> {
-    let file = shelf.open(name)?;
+fn read(file_store: &dyn FileStore, name: &str) -> io::Result<Bytes> {
+    let file = file_store.open(name)?;
     let len = usize::try_from(file.len_bytes()?).unwrap_or(usize::MAX);
     if len > AsyncFileStore::MAX_BYTES {
         return Err(io::Error::other(format!("the file {name} is too long")));

@@ -16,11 +16,11 @@ use crate::timeouts;
 const WINDOW: usize = 256 << 10;
 
 /// Runs a disk access, and fails if it times out.
-pub(super) fn ask<T: Send + 'static>(
+pub(super) fn with_timeout<T: Send + 'static>(
     place: &str,
-    look: impl FnOnce() -> io::Result<T> + Send + 'static,
+    access: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    timeouts::within_limit(place, look)?
+    timeouts::within_limit(place, access)?
 }
 
 /// An open file that is read with a timeout. It may be appended to concurrently, but existing bytes
@@ -57,7 +57,7 @@ impl LimitedRead {
 
     fn fetch(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let file = Arc::clone(&self.file);
-        ask(&self.place, move || {
+        with_timeout(&self.place, move || {
             let mut bytes = vec![0; len];
             let count = file.read_at(&mut bytes, offset)?;
             bytes.truncate(count);
@@ -90,7 +90,7 @@ impl FileReader for LimitedRead {
 
     fn len_bytes(&self) -> io::Result<u64> {
         let file = Arc::clone(&self.file);
-        ask(&self.place, move || file.len_bytes())
+        with_timeout(&self.place, move || file.len_bytes())
     }
 }
 
@@ -109,8 +109,8 @@ mod tests {
         let kept = folder.path().join("metadata");
         std::fs::create_dir(&kept).unwrap();
         std::fs::write(kept.join("file"), &bytes).unwrap();
-        let shelf = ReadOnlyFileStore::at(folder.path(), FileStoreFolder::Metadata).unwrap();
-        let file = shelf.open("file").unwrap();
+        let file_store = ReadOnlyFileStore::at(folder.path(), FileStoreFolder::Metadata).unwrap();
+        let file = file_store.open("file").unwrap();
         assert_eq!(file.len_bytes().unwrap(), bytes.len() as u64);
         let end = bytes.len();
         for (offset, len) in [

@@ -24,7 +24,7 @@ struct Inner {
     known: Mutex<HashMap<DriveId, DiskId>>,
     /// Whether a lookup is running. Limits a hung disk to one blocked thread instead of one per
     /// second.
-    looking: AtomicBool,
+    is_lookup_running: AtomicBool,
 }
 
 impl FileSystems {
@@ -32,8 +32,8 @@ impl FileSystems {
     #[boxed]
     pub async fn of(drives: &[FoundDrive]) -> Self {
         let file_systems = Self::default();
-        let places = drives.iter().map(|drive| (drive.id, drive.path.clone()));
-        file_systems.look(places.collect()).await;
+        let paths = drives.iter().map(|drive| (drive.id, drive.path.clone()));
+        file_systems.look_up(paths.collect()).await;
         file_systems
     }
 
@@ -52,25 +52,25 @@ impl FileSystems {
                 .collect()
         };
         if !new.is_empty() {
-            self.look(new).await;
+            self.look_up(new).await;
         }
     }
 
     /// Looks up the drives, with a timeout. A drive without a result counts as sharing nothing.
-    async fn look(&self, places: Vec<(DriveId, PathBuf)>) {
-        if self.0.looking.swap(true, Ordering::SeqCst) {
+    async fn look_up(&self, paths: Vec<(DriveId, PathBuf)>) {
+        if self.0.is_lookup_running.swap(true, Ordering::SeqCst) {
             return;
         }
         let inner = Arc::clone(&self.0);
-        let looked = tokio::task::spawn_blocking(move || {
-            for (drive, path) in places {
+        let lookup = tokio::task::spawn_blocking(move || {
+            for (drive, path) in paths {
                 if let Ok(disk) = disk_of(&path) {
                     inner.known.lock().insert(drive, disk);
                 }
             }
-            inner.looking.store(false, Ordering::SeqCst);
+            inner.is_lookup_running.store(false, Ordering::SeqCst);
         });
-        let _late = tokio::time::timeout(PATIENCE, looked).await;
+        let _late = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
     }
 
     /// Records a new drive that was just written to.
@@ -122,7 +122,7 @@ impl FileSystems {
 }
 
 /// How long a caller waits for a lookup.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

@@ -32,7 +32,7 @@ impl LastServed {
             return recorded.to_owned();
         };
         match recorded.strip_prefix(last.join(DRIVES)) {
-            Ok(place) => data.join(DRIVES).join(place),
+            Ok(folder_entry) => data.join(DRIVES).join(folder_entry),
             Err(_) => recorded.to_owned(),
         }
     }
@@ -124,9 +124,9 @@ pub fn find(
     last_served: &LastServed,
 ) -> Result<Vec<FoundDrive>, FindError> {
     let drives = data.join(DRIVES);
-    let mut places = DriveFolders::look(data, cluster, known)?;
-    places.warn_of_unknown(known);
-    let taken: HashSet<PathBuf> = places.paths().cloned().collect();
+    let mut folders = DriveFolders::look(data, cluster, known)?;
+    folders.warn_of_unknown(known);
+    let taken: HashSet<PathBuf> = folders.paths().cloned().collect();
     let originals = match last_served {
         LastServed::CopyOf(original) => {
             folders_of(original, data, known).map_err(|source| FindError::SilentOriginal {
@@ -141,17 +141,19 @@ pub fn find(
     let mut links = Vec::new();
     for drive in known {
         let last = last_served.expected(data, Path::new(&drive.path));
-        let here = places.take(drive.id);
-        let (others, own): (Vec<Place>, Vec<Place>) = here
+        let candidates = folders.take(drive.id);
+        let (others, own): (Vec<DriveFolder>, Vec<DriveFolder>) = candidates
             .into_iter()
-            .partition(|place| originals.contains(&place.folder));
+            .partition(|folder_entry| originals.contains(&folder_entry.folder));
         let is_copy = matches!(last_served, LastServed::CopyOf(_));
         let path = if !own.is_empty() {
-            let paths = others.into_iter().flat_map(|place| place.paths);
+            let paths = others
+                .into_iter()
+                .flat_map(|folder_entry| folder_entry.paths);
             links.extend(paths.filter(|path| path.starts_with(&drives)));
             choose(drive.id, own, &last)?
-        } else if let Some(place) = others.into_iter().next() {
-            shared.push(place.path(&last));
+        } else if let Some(folder_entry) = others.into_iter().next() {
+            shared.push(folder_entry.path(&last));
             continue;
         } else if is_copy && !last.starts_with(&drives) {
             // The drive is offline now, and both stores would use it when it returns.
@@ -198,7 +200,7 @@ fn two_stores(data: &Path, original: &Path, shared: &[PathBuf]) -> String {
          not start. To continue with the original, use --data {original}. To create a second \
          store, stop the original and copy these drives too, each into its own folder in {}, \
          replacing any link. To relocate the store, move {original} instead of copying it",
-        words(shared),
+        join_paths(shared),
         data.join(DRIVES).display()
     )
 }
@@ -210,11 +212,11 @@ fn links_to(data: &Path, original: &Path, links: &[PathBuf]) -> String {
          itself",
         data.display(),
         original.display(),
-        words(links)
+        join_paths(links)
     )
 }
 
-fn words(paths: &[PathBuf]) -> String {
+fn join_paths(paths: &[PathBuf]) -> String {
     let paths: Vec<String> = paths
         .iter()
         .map(|path| path.display().to_string())
@@ -236,12 +238,12 @@ fn folders_of(original: &Path, data: &Path, known: &[Drive]) -> io::Result<HashS
 
 /// A folder with a drive identity, and the paths that lead to it.
 #[derive(Debug)]
-struct Place {
+struct DriveFolder {
     folder: FolderId,
     paths: Vec<PathBuf>,
 }
 
-impl Place {
+impl DriveFolder {
     /// Returns `wanted` if it leads to this folder, or else the first path.
     fn path(mut self, wanted: &Path) -> PathBuf {
         let at = self.paths.iter().position(|path| path == wanted);
@@ -250,7 +252,7 @@ impl Place {
 }
 
 /// The folders with a drive identity of one cluster, by drive id.
-struct DriveFolders(BTreeMap<DriveId, Vec<Place>>);
+struct DriveFolders(BTreeMap<DriveId, Vec<DriveFolder>>);
 
 impl DriveFolders {
     fn look(data: &Path, cluster: ClusterId, known: &[Drive]) -> Result<Self, FindError> {
@@ -261,38 +263,44 @@ impl DriveFolders {
                 identities.insert(path, identity);
             }
         }
-        let mut places: BTreeMap<DriveId, Vec<Place>> = BTreeMap::new();
+        let mut folders: BTreeMap<DriveId, Vec<DriveFolder>> = BTreeMap::new();
         for (path, identity) in identities {
             let Some(folder) = folder_id(&path).filter(|_| identity.cluster == cluster) else {
                 continue;
             };
-            let of_drive = places.entry(identity.drive).or_default();
-            match of_drive.iter_mut().find(|place| place.folder == folder) {
-                Some(place) => place.paths.push(path),
-                None => of_drive.push(Place {
+            let of_drive = folders.entry(identity.drive).or_default();
+            match of_drive
+                .iter_mut()
+                .find(|folder_entry| folder_entry.folder == folder)
+            {
+                Some(folder_entry) => folder_entry.paths.push(path),
+                None => of_drive.push(DriveFolder {
                     folder,
                     paths: vec![path],
                 }),
             }
         }
-        Ok(Self(places))
+        Ok(Self(folders))
     }
 
     fn paths(&self) -> impl Iterator<Item = &PathBuf> {
-        self.0.values().flatten().flat_map(|place| &place.paths)
+        self.0
+            .values()
+            .flatten()
+            .flat_map(|folder_entry| &folder_entry.paths)
     }
 
-    fn take(&mut self, drive: DriveId) -> Vec<Place> {
+    fn take(&mut self, drive: DriveId) -> Vec<DriveFolder> {
         self.0.remove(&drive).unwrap_or_default()
     }
 
     fn warn_of_unknown(&self, known: &[Drive]) {
-        for (id, places) in &self.0 {
+        for (id, folders) in &self.0 {
             if !known.iter().any(|drive| drive.id == *id) {
                 tracing::warn!(
                     "{} is drive {id} of this cluster, but is not in the metadata: ignoring it. After a restore, \
                      `holdfast admin drive add` adopts it",
-                    places[0].paths[0].display()
+                    folders[0].paths[0].display()
                 );
             }
         }
@@ -301,15 +309,15 @@ impl DriveFolders {
 
 /// Chooses among folders with the same drive identity. If there are several, one must be at the
 /// drive's last path.
-fn choose(id: DriveId, mut places: Vec<Place>, last: &Path) -> Result<PathBuf, FindError> {
-    let is_last = |place: &Place| place.paths.iter().any(|path| path == last);
-    let at = match places.iter().position(is_last) {
+fn choose(id: DriveId, mut folders: Vec<DriveFolder>, last: &Path) -> Result<PathBuf, FindError> {
+    let is_last = |folder_entry: &DriveFolder| folder_entry.paths.iter().any(|path| path == last);
+    let at = match folders.iter().position(is_last) {
         Some(at) => at,
-        None if places.len() == 1 => 0,
-        None => return Err(twins(id, &places[0].paths[0], &places[1].paths[0])),
+        None if folders.len() == 1 => 0,
+        None => return Err(twins(id, &folders[0].paths[0], &folders[1].paths[0])),
     };
-    let path = places.swap_remove(at).path(last);
-    for copy in places {
+    let path = folders.swap_remove(at).path(last);
+    for copy in folders {
         tracing::warn!(
             "{} is a copy of drive {id}, which is at {}: ignoring the copy",
             copy.paths[0].display(),

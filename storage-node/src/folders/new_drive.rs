@@ -128,13 +128,13 @@ impl NewDrive {
     /// # Errors
     /// See [`NewDriveError`].
     pub fn make(&self) -> Result<FoundDrive, NewDriveError> {
-        let asked = &self.folder;
-        if !asked.is_absolute() {
-            let folder = asked.clone();
+        let requested = &self.folder;
+        if !requested.is_absolute() {
+            let folder = requested.clone();
             return Err(NewDriveError::NotAbsolute { folder });
         }
-        let path = std::fs::canonicalize(asked).map_err(|source| NewDriveError::NoFolder {
-            folder: asked.clone(),
+        let path = std::fs::canonicalize(requested).map_err(|source| NewDriveError::NoFolder {
+            folder: requested.clone(),
             source,
         })?;
         let data = self.data.as_deref();
@@ -265,12 +265,12 @@ mod tests {
             ..new.clone()
         });
         assert_matches!(shared, NewDriveError::SharedDisk { with, .. } if with == data);
-        for (asked, why) in [
+        for (requested, why) in [
             ("drives/07".into(), "not an absolute path"),
             (data.clone(), "overlap"),
         ] {
             let error = refused(NewDrive {
-                folder: asked,
+                folder: requested,
                 ..new.clone()
             });
             assert!(error.to_string().contains(why), "{error}");

@@ -29,25 +29,25 @@ impl DriveLocator {
     /// Returns the unreadable drives that were found in another folder, with that folder. A drive
     /// found in two folders is omitted. Blocks on the disks.
     pub fn moved(&self, drives: &[Drive]) -> Vec<(DriveId, PathBuf)> {
-        let away: HashMap<DriveId, &Path> = drives
+        let offline: HashMap<DriveId, &Path> = drives
             .iter()
             .filter(|drive| !drive.state.readable())
             .map(|drive| (drive.id, Path::new(&drive.path)))
             .collect();
-        if away.is_empty() {
+        if offline.is_empty() {
             return Vec::new();
         }
         let mut found: HashMap<DriveId, Vec<PathBuf>> = HashMap::new();
         for folder in self.folders(drives) {
             if let Ok(identity) = read_identity(&folder)
                 && identity.cluster == self.cluster
-                && away.contains_key(&identity.drive)
+                && offline.contains_key(&identity.drive)
             {
-                let places = found.entry(identity.drive).or_default();
+                let folders_found = found.entry(identity.drive).or_default();
                 // A link to a drive is not a second drive.
                 let id = folder_id(&folder);
-                if !places.iter().any(|place| folder_id(place) == id) {
-                    places.push(folder);
+                if !folders_found.iter().any(|place| folder_id(place) == id) {
+                    folders_found.push(folder);
                 }
             }
         }
@@ -55,8 +55,9 @@ impl DriveLocator {
             .into_iter()
             .filter_map(|(drive, mut folders)| {
                 let folder = folders.pop()?;
-                let is_alone = folders.is_empty();
-                (is_alone && away.get(&drive) != Some(&folder.as_path())).then_some((drive, folder))
+                let is_unique = folders.is_empty();
+                (is_unique && offline.get(&drive) != Some(&folder.as_path()))
+                    .then_some((drive, folder))
             })
             .collect()
     }
@@ -133,11 +134,11 @@ mod tests {
         moved.sort_by(|a, b| a.1.cmp(&b.1));
         assert_eq!(moved, [(ids[1], at("01")), (ids[0], at("02"))]);
         fs::rename(at("02"), at("07")).unwrap();
-        let away = vec![drive(ids[0], &at("02"), DriveState::Missing)];
-        assert_eq!(whereabouts.moved(&away), [(ids[0], at("07"))]);
+        let offline = vec![drive(ids[0], &at("02"), DriveState::Missing)];
+        assert_eq!(whereabouts.moved(&offline), [(ids[0], at("07"))]);
         std::os::unix::fs::symlink(at("07"), at("08")).unwrap();
         assert_eq!(
-            whereabouts.moved(&away),
+            whereabouts.moved(&offline),
             [(ids[0], at("07"))],
             "a link to it is not a second drive"
         );

@@ -56,15 +56,25 @@ pub(crate) fn parse_file_name(name: &str) -> Option<u64> {
     (file_name(number) == name).then_some(number)
 }
 
-pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<u8> {
+pub(crate) fn encode(checkpoint: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<u8> {
     let add = |out: &mut Vec<u8>, words: &[u64]| {
         out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
     };
     let mut out = MAGIC.to_vec();
     add(&mut out, &[VERSION]);
-    out.extend_from_slice(it.drive.as_bytes());
-    add(&mut out, &[it.inode, it.index, it.last_flush]);
-    add(&mut out, &[it.horizon.segment, it.horizon.offset, it.files]);
+    out.extend_from_slice(checkpoint.drive.as_bytes());
+    add(
+        &mut out,
+        &[checkpoint.inode, checkpoint.index, checkpoint.last_flush],
+    );
+    add(
+        &mut out,
+        &[
+            checkpoint.horizon.segment,
+            checkpoint.horizon.offset,
+            checkpoint.files,
+        ],
+    );
     add(&mut out, &[segments.len() as u64]);
     for (number, segment) in segments {
         let version = segment.version.map_or(0, |version| version as u64);
@@ -83,8 +93,8 @@ pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<
             add(&mut out, &[tombstone_range.oldest, tombstone_range.newest]);
         }
     }
-    add(&mut out, &[it.changing.len() as u64]);
-    for id in &it.changing {
+    add(&mut out, &[checkpoint.changing.len() as u64]);
+    for id in &checkpoint.changing {
         out.extend_from_slice(&Key::of(id).0);
     }
     let checksum = checksum::of(&out);

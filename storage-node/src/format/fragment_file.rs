@@ -81,7 +81,7 @@ pub(crate) enum BadHead {
     #[error("the file has format version {0}, which is newer than this program")]
     Newer(u16),
     #[error("the header is invalid")]
-    Nonsense,
+    Invalid,
 }
 
 /// Encodes everything before block 0: the header page and the padded checksum table.
@@ -115,9 +115,9 @@ pub(crate) fn decode(page: &[u8]) -> Result<(FragmentHeader, Geometry), BadHead>
         return Err(BadHead::Checksum);
     }
     match (page.starts_with(MAGIC), u16_at(page, 8)) {
-        (true, 1) => v1::decode(page).ok_or(BadHead::Nonsense),
+        (true, 1) => v1::decode(page).ok_or(BadHead::Invalid),
         (true, version) if version > VERSION => Err(BadHead::Newer(version)),
-        _ => Err(BadHead::Nonsense),
+        _ => Err(BadHead::Invalid),
     }
 }
 
@@ -129,8 +129,8 @@ mod v1 {
     pub(super) fn decode(page: &[u8]) -> Option<(FragmentHeader, Geometry)> {
         let header = header::decode(&page[16..88])?;
         let geometry = Geometry::of(&header);
-        let told = [u64_at(page, 88), u64_at(page, 96), u64_at(page, 104)];
-        (told == [geometry.table_at, geometry.data_at, geometry.file_len()])
+        let stored = [u64_at(page, 88), u64_at(page, 96), u64_at(page, 104)];
+        (stored == [geometry.table_at, geometry.data_at, geometry.file_len()])
             .then_some((header, geometry))
     }
 }

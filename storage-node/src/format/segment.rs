@@ -94,7 +94,7 @@ pub(crate) struct Position {
 
 /// A record's position, with the segment's generation and durable length when it was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct RecordOrigin {
     pub(crate) at: Position,
     pub(crate) generation: u64,
     pub(crate) synced_to: u64,
@@ -109,7 +109,7 @@ pub(crate) struct Tombstone {
     pub(crate) newest: u64,
     /// The length of the deleted record in `newest`, or 0 if a release before 0.7.0 wrote the
     /// tombstone.
-    pub(crate) killed_len: u32,
+    pub(crate) deleted_len: u32,
 }
 
 /// A log record of the intent or outcome of creating or removing a fragment file.
@@ -138,7 +138,7 @@ pub(crate) enum Body {
 /// A record whose head was verified; its payload was not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
-    pub(crate) place: Place,
+    pub(crate) origin: RecordOrigin,
     pub(crate) body: Body,
     pub(crate) head_len: usize,
     pub(crate) payload_len: usize,
@@ -147,13 +147,13 @@ pub(crate) struct Record {
 impl Record {
     /// Bytes from this record to the next of its batch.
     pub(crate) const fn len(&self) -> usize {
-        let end = (self.payload_at() - self.place.at.offset) as usize + self.payload_len;
+        let end = (self.payload_at() - self.origin.at.offset) as usize + self.payload_len;
         end.next_multiple_of(ALIGN)
     }
 
     /// Returns the payload's offset in the segment.
     pub(crate) const fn payload_at(&self) -> u64 {
-        let head_end = self.place.at.offset + self.head_len as u64;
+        let head_end = self.origin.at.offset + self.head_len as u64;
         payload_at(head_end, self.payload_len as u64)
     }
 }
@@ -190,8 +190,8 @@ pub(crate) fn encode_head(head: SegmentHead) -> Vec<u8> {
 }
 
 pub(crate) fn decode_head(page: &[u8]) -> Result<SegmentHead, BadHead> {
-    let whole = page.len() >= HEAD_LEN && page.starts_with(SEGMENT_MAGIC);
-    if !whole || u64_at(page, CHECKSUM_AT) != checksum::of(&page[..CHECKSUM_AT]) {
+    let has_head = page.len() >= HEAD_LEN && page.starts_with(SEGMENT_MAGIC);
+    if !has_head || u64_at(page, CHECKSUM_AT) != checksum::of(&page[..CHECKSUM_AT]) {
         return Err(BadHead::Damaged);
     }
     let version = match u16_at(page, 8) {
@@ -212,14 +212,14 @@ pub(crate) fn decode_head(page: &[u8]) -> Result<SegmentHead, BadHead> {
 /// the payload.
 pub(crate) fn encode_put_head(
     out: &mut Vec<u8>,
-    place: Place,
+    origin: RecordOrigin,
     header: &FragmentHeader,
     table: &[u64],
 ) {
     let entries: Vec<u8> = table.iter().flat_map(|entry| entry.to_le_bytes()).collect();
     encode_record_head(
         out,
-        place,
+        origin,
         PUT,
         header,
         (header.len() as u32, table.len()),
@@ -228,7 +228,7 @@ pub(crate) fn encode_put_head(
 }
 
 /// Appends a tombstone to `out`.
-pub(crate) fn encode_tombstone(out: &mut Vec<u8>, place: Place, tombstone: &Tombstone) {
+pub(crate) fn encode_tombstone(out: &mut Vec<u8>, origin: RecordOrigin, tombstone: &Tombstone) {
     let fields = [
         tombstone.horizon.segment,
         tombstone.horizon.offset,
@@ -237,28 +237,28 @@ pub(crate) fn encode_tombstone(out: &mut Vec<u8>, place: Place, tombstone: &Tomb
     ];
     encode_as_tombstone(
         out,
-        place,
+        origin,
         &tombstone.id,
-        tombstone.killed_len.into(),
+        tombstone.deleted_len.into(),
         fields,
     );
 }
 
 /// Appends a note to `out`.
-pub(crate) fn encode_note(out: &mut Vec<u8>, place: Place, note: &FileNote) {
+pub(crate) fn encode_note(out: &mut Vec<u8>, origin: RecordOrigin, note: &FileNote) {
     let outcome = match note.is_present {
         None => 0,
         Some(true) => NOTE_PRESENT,
         Some(false) => NOTE_ABSENT,
     };
     let flags = outcome + u64::from(note.is_changing) * NOTE_CHANGING;
-    encode_as_tombstone(out, place, &note.id, note.files, [0, flags, 0, 0]);
+    encode_as_tombstone(out, origin, &note.id, note.files, [0, flags, 0, 0]);
 }
 
 /// `number` takes the place of the blob's length, which older releases do not read in a tombstone.
 fn encode_as_tombstone(
     out: &mut Vec<u8>,
-    place: Place,
+    origin: RecordOrigin,
     id: &FragmentId,
     number: u64,
     fields: [u64; 4],
@@ -272,12 +272,12 @@ fn encode_as_tombstone(
         .iter()
         .flat_map(|field| field.to_le_bytes())
         .collect();
-    encode_record_head(out, place, TOMBSTONE, &header, (0, 0), &fields);
+    encode_record_head(out, origin, TOMBSTONE, &header, (0, 0), &fields);
 }
 
 fn encode_record_head(
     out: &mut Vec<u8>,
-    place: Place,
+    origin: RecordOrigin,
     kind: u8,
     header: &FragmentHeader,
     (payload_len, blocks): (u32, usize),
@@ -287,10 +287,10 @@ fn encode_record_head(
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&[kind, 0, 0, 0]);
     for field in [
-        place.at.segment,
-        place.generation,
-        place.at.offset,
-        place.synced_to,
+        origin.at.segment,
+        origin.generation,
+        origin.at.offset,
+        origin.synced_to,
     ] {
         out.extend_from_slice(&field.to_le_bytes());
     }
@@ -305,8 +305,8 @@ fn encode_record_head(
 /// Decodes the record head at the start of `bytes`, which was read at position `at`. Returns `None`
 /// if there is no head, it is damaged, or it was written for another position.
 pub(crate) fn decode_record(bytes: &[u8], at: Position, generation: Option<u64>) -> Option<Record> {
-    decode_record_head(bytes).filter(|Record { place, .. }| {
-        place.at == at && generation.is_none_or(|generation| generation == place.generation)
+    decode_record_head(bytes).filter(|Record { origin, .. }| {
+        origin.at == at && generation.is_none_or(|generation| generation == origin.generation)
     })
 }
 
@@ -329,7 +329,7 @@ pub(super) fn decode_record_head(bytes: &[u8]) -> Option<Record> {
     if u64_at(bytes, sum_at) != checksum::of(&bytes[..sum_at]) {
         return None;
     }
-    let place = Place {
+    let origin = RecordOrigin {
         at: Position {
             segment: u64_at(bytes, 8),
             offset: u64_at(bytes, 24),
@@ -360,7 +360,7 @@ pub(super) fn decode_record_head(bytes: &[u8]) -> Option<Record> {
             })
         }
         TOMBSTONE => Body::Tombstone(Tombstone {
-            killed_len: u32::try_from(header.blob_len).ok()?,
+            deleted_len: u32::try_from(header.blob_len).ok()?,
             id: header.id,
             horizon: Position {
                 segment: u64_at(bytes, TABLE_AT),
@@ -372,7 +372,7 @@ pub(super) fn decode_record_head(bytes: &[u8]) -> Option<Record> {
         _ => return None,
     };
     Some(Record {
-        place,
+        origin,
         body,
         head_len,
         payload_len,
@@ -411,21 +411,21 @@ mod tests {
 
     fn encode_put<const N: usize>(
         out: &mut Vec<u8>,
-        place: Place,
+        origin: RecordOrigin,
         header: &FragmentHeader,
         table: &[u64],
         payload: [&[u8]; N],
     ) {
-        encode_put_head(out, place, header, table);
+        encode_put_head(out, origin, header, table);
         out.extend(payload.concat());
     }
 
-    fn place() -> Place {
+    fn place() -> RecordOrigin {
         let at = Position {
             segment: 3,
             offset: 4096,
         };
-        Place {
+        RecordOrigin {
             at,
             generation: 77,
             synced_to: 4096,
@@ -486,7 +486,7 @@ mod tests {
             horizon: place().at,
             oldest: 1,
             newest: 3,
-            killed_len: 200,
+            deleted_len: 200,
         };
         let mut bytes = Vec::new();
         encode_tombstone(&mut bytes, place(), &tombstone);
@@ -532,7 +532,7 @@ mod tests {
             horizon: place().at,
             oldest: 1,
             newest: 3,
-            killed_len: 0,
+            deleted_len: 0,
         };
         encode_tombstone(&mut bytes, place(), &tombstone);
         assert_eq!(checksum::of(&bytes), GOLDEN);

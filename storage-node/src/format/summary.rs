@@ -73,7 +73,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<Record>> {
 mod tests {
     use super::{PAGE, checksum, decode, encode, len};
     use crate::conformance::Sample;
-    use crate::format::segment::{Place, Position, encode_put_head};
+    use crate::format::segment::{Position, RecordOrigin, encode_put_head};
 
     /// Returns the summary of one long record on the segment's second page.
     fn summary() -> Vec<u8> {
@@ -81,7 +81,7 @@ mod tests {
             segment: 3,
             offset: 4096,
         };
-        let place = Place {
+        let place = RecordOrigin {
             at,
             generation: 77,
             synced_to: 4096,

@@ -66,7 +66,7 @@ pub(crate) struct Stored {
     /// The highest file number in the folder.
     highest: u64,
     /// The files to remove after the next save.
-    ours: Vec<u64>,
+    removable: Vec<u64>,
 }
 
 fn name(number: u64) -> String {
@@ -97,12 +97,12 @@ pub(crate) fn load(tree: &Tree, drive: DriveId) -> Result<Stored, Failure> {
         bytes.truncate(count);
         match decode(&bytes, drive) {
             Ok(cursor) => {
-                stored.ours.push(number);
+                stored.removable.push(number);
                 stored.cursor = stored.cursor.or(Some(cursor));
             }
             // Never remove a file of a newer format.
-            Err(Bad::Newer) => {}
-            Err(Bad::Damaged) => stored.ours.push(number),
+            Err(DecodeError::Newer) => {}
+            Err(DecodeError::Damaged) => stored.removable.push(number),
         }
     }
     Ok(stored)
@@ -129,7 +129,7 @@ pub(crate) fn save(
         }
     }
     // No sync is needed: if a crash undoes a removal, the next save repeats it.
-    for older in std::mem::take(&mut stored.ours) {
+    for older in std::mem::take(&mut stored.removable) {
         let path = format!("{FOLDER}/{}", name(older));
         match tree.volume.unlink(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -137,7 +137,7 @@ pub(crate) fn save(
         }
     }
     stored.highest = number;
-    stored.ours.push(number);
+    stored.removable.push(number);
     stored.cursor = Some(cursor);
     Ok(())
 }
@@ -172,35 +172,37 @@ fn encode(cursor: &Cursor, drive: DriveId) -> String {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Bad {
+enum DecodeError {
     Newer,
     Damaged,
 }
 
-fn decode(bytes: &[u8], drive: DriveId) -> Result<Cursor, Bad> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Bad::Damaged)?;
-    let (body, sum) = text.rsplit_once("checksum ").ok_or(Bad::Damaged)?;
+fn decode(bytes: &[u8], drive: DriveId) -> Result<Cursor, DecodeError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| DecodeError::Damaged)?;
+    let (body, sum) = text.rsplit_once("checksum ").ok_or(DecodeError::Damaged)?;
     if sum != format!("{:016x}\n", checksum::of(body.as_bytes())) {
-        return Err(Bad::Damaged);
+        return Err(DecodeError::Damaged);
     }
     let mut lines = body.lines();
     if lines.next() != Some(MAGIC) {
-        return Err(Bad::Damaged);
+        return Err(DecodeError::Damaged);
     }
     match number(&mut lines, "version ")? {
         version if version == u64::from(VERSION) => v1::decode(&mut lines, drive),
-        version if version > u64::from(VERSION) => Err(Bad::Newer),
-        _ => Err(Bad::Damaged),
+        version if version > u64::from(VERSION) => Err(DecodeError::Newer),
+        _ => Err(DecodeError::Damaged),
     }
 }
 
-fn field<'t>(lines: &mut std::str::Lines<'t>, name: &str) -> Result<&'t str, Bad> {
+fn field<'t>(lines: &mut std::str::Lines<'t>, name: &str) -> Result<&'t str, DecodeError> {
     let line = lines.next().and_then(|line| line.strip_prefix(name));
-    line.ok_or(Bad::Damaged)
+    line.ok_or(DecodeError::Damaged)
 }
 
-fn number(lines: &mut std::str::Lines<'_>, name: &str) -> Result<u64, Bad> {
-    field(lines, name)?.parse().map_err(|_| Bad::Damaged)
+fn number(lines: &mut std::str::Lines<'_>, name: &str) -> Result<u64, DecodeError> {
+    field(lines, name)?
+        .parse()
+        .map_err(|_| DecodeError::Damaged)
 }
 
 mod v1 {
@@ -208,11 +210,14 @@ mod v1 {
 
     use holdfast_types::DriveId;
 
-    use super::{Bad, Cursor, Mark, Pass, field, number};
+    use super::{Cursor, DecodeError, Mark, Pass, field, number};
 
-    pub(super) fn decode(lines: &mut std::str::Lines<'_>, drive: DriveId) -> Result<Cursor, Bad> {
+    pub(super) fn decode(
+        lines: &mut std::str::Lines<'_>,
+        drive: DriveId,
+    ) -> Result<Cursor, DecodeError> {
         if field(lines, "drive ")?.parse() != Ok(drive) {
-            return Err(Bad::Damaged);
+            return Err(DecodeError::Damaged);
         }
         let mut cursor = Cursor {
             cycles: number(lines, "cycles ")?,
@@ -221,7 +226,7 @@ mod v1 {
         let before = field(lines, "before ")?;
         if before != "-" {
             cursor.before = Some(Pass {
-                began_ms: before.parse().map_err(|_| Bad::Damaged)?,
+                began_ms: before.parse().map_err(|_| DecodeError::Damaged)?,
                 marks: Vec::new(),
             });
         }
@@ -229,7 +234,7 @@ mod v1 {
         cursor.is_done = number(lines, "done ")? == 1;
         let after = field(lines, "after ")?;
         if after != "-" {
-            cursor.after = Some(after.parse().map_err(|_| Bad::Damaged)?);
+            cursor.after = Some(after.parse().map_err(|_| DecodeError::Damaged)?);
         }
         cursor.verified = number(lines, "verified ")?;
         cursor.bytes = number(lines, "bytes ")?;
@@ -239,18 +244,19 @@ mod v1 {
                 Some(rest) => (true, rest),
                 None => (
                     false,
-                    line.strip_prefix("mark before ").ok_or(Bad::Damaged)?,
+                    line.strip_prefix("mark before ")
+                        .ok_or(DecodeError::Damaged)?,
                 ),
             };
-            let (at_ms, up_to) = rest.split_once(' ').ok_or(Bad::Damaged)?;
+            let (at_ms, up_to) = rest.split_once(' ').ok_or(DecodeError::Damaged)?;
             let mark = Mark {
-                at_ms: at_ms.parse().map_err(|_| Bad::Damaged)?,
-                up_to: up_to.parse().map_err(|_| Bad::Damaged)?,
+                at_ms: at_ms.parse().map_err(|_| DecodeError::Damaged)?,
+                up_to: up_to.parse().map_err(|_| DecodeError::Damaged)?,
             };
             match (is_now, &mut cursor.before) {
                 (true, _) => cursor.now.marks.push(mark),
                 (false, Some(before)) => before.marks.push(mark),
-                (false, None) => return Err(Bad::Damaged),
+                (false, None) => return Err(DecodeError::Damaged),
             }
         }
         Ok(cursor)
@@ -276,11 +282,11 @@ mod tests {
             cycles: 3,
             before: Some(Pass {
                 began_ms: 1000,
-                marks: vec![mark(1100, 1), mark(1200, 2)],
+                marks: vec![add_mark(1100, 1), add_mark(1200, 2)],
             }),
             now: Pass {
                 began_ms: 2000,
-                marks: vec![mark(2100, 1)],
+                marks: vec![add_mark(2100, 1)],
             },
             after: Some(fragment(1)),
             is_done: false,
@@ -320,13 +326,17 @@ mod tests {
         for at in 0..text.len() {
             let mut bytes = text.clone().into_bytes();
             bytes[at] ^= 1;
-            assert_eq!(decode(&bytes, drive()), Err(Bad::Damaged), "{at}");
-            assert_eq!(decode(&bytes[..at], drive()), Err(Bad::Damaged), "{at}");
+            assert_eq!(decode(&bytes, drive()), Err(DecodeError::Damaged), "{at}");
+            assert_eq!(
+                decode(&bytes[..at], drive()),
+                Err(DecodeError::Damaged),
+                "{at}"
+            );
         }
         let stranger = DriveId::from_bytes([8; 16]);
-        assert_eq!(decode(text.as_bytes(), stranger), Err(Bad::Damaged));
+        assert_eq!(decode(text.as_bytes(), stranger), Err(DecodeError::Damaged));
         let body = "holdfast-scrub\nversion 2\nwhatever\n";
         let newer = format!("{body}checksum {:016x}\n", checksum::of(body.as_bytes()));
-        assert_eq!(decode(newer.as_bytes(), drive()), Err(Bad::Newer));
+        assert_eq!(decode(newer.as_bytes(), drive()), Err(DecodeError::Newer));
     }
 }

@@ -19,12 +19,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LocalStore {
     /// Opens the drives, and returns when each is open or unresponsive, or the scans time out.
-    pub(super) async fn first_look(&self) {
-        self.first_look_counting(POLL_INTERVAL).await;
+    pub(super) async fn open_drives(&self) {
+        self.open_drives_with_tick(POLL_INTERVAL).await;
     }
 
-    /// Like `first_look`, but each check advances the disk timeouts by `time`.
-    async fn first_look_counting(&self, time: Duration) {
+    /// Like `open_drives`, but each check advances the disk timeouts by `time`.
+    async fn open_drives_with_tick(&self, time: Duration) {
         let drives = self.all();
         let mut opening = JoinSet::new();
         for drive in &drives {
@@ -49,12 +49,12 @@ impl LocalStore {
                 }
             }
             let late = drives.iter().filter(|drive| !is_open.contains(&drive.id()));
-            let (silent, busy): (Vec<_>, Vec<_>) = late.partition(|drive| {
+            let (unresponsive, busy): (Vec<_>, Vec<_>) = late.partition(|drive| {
                 drive.is_unresponsive() || timeouts::is_unresponsive(&drive.place())
             });
             // Keep waiting if most drives are unresponsive: the machine is probably busy, and the
             // store can't work without them.
-            if busy.is_empty() && silent.len() * 2 <= drives.len() {
+            if busy.is_empty() && unresponsive.len() * 2 <= drives.len() {
                 break;
             }
         }
@@ -121,7 +121,7 @@ mod tests {
             };
             let store = LocalStore::unopened(cluster, disks.collect(), config).unwrap();
             // Two checks of 20 s exceed the timeout of a disk call.
-            store.first_look_counting(Duration::from_secs(20)).await;
+            store.open_drives_with_tick(Duration::from_secs(20)).await;
             until(&store, [Online, NotResponding, Online]).await;
             drop(hanging);
             until(&store, [Online; 3]).await;

@@ -11,7 +11,7 @@ use http::{Method, StatusCode};
 use tokio::time::timeout;
 
 use super::link::Link;
-use super::sent::Sent;
+use super::sent::OutgoingBody;
 use super::{RemoteStore, RequestError};
 use crate::message::{PROTOCOL, io_error};
 
@@ -51,7 +51,7 @@ impl RemoteStore {
         let mut requests = Vec::new();
         for link in links {
             requests.push(async move {
-                match timeout(SCRUB_TIMEOUT, link.tell::<()>("scrub", &())).await {
+                match timeout(SCRUB_TIMEOUT, link.post_json::<()>("scrub", &())).await {
                     Ok(response) => response.err().map(|error| error.to_string()),
                     Err(_) => Some(format!("node {} did not respond", link.name())),
                 }
@@ -68,7 +68,10 @@ impl RemoteStore {
     ) -> Result<bool, StoreError> {
         let path = format!("/v{PROTOCOL}/drives/{drive}/file-checks/{check}");
         let link = self.link(drive)?;
-        match link.ask(Method::POST, &path, |_| {}, Sent::nothing()).await {
+        match link
+            .send(Method::POST, &path, |_| {}, OutgoingBody::empty())
+            .await
+        {
             Ok(response) => Ok(response.status() != StatusCode::ACCEPTED),
             Err(RequestError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
             Err(RequestError::Unreached(error)) => Err(io_error(drive, error)),

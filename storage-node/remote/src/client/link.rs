@@ -33,7 +33,7 @@ use tokio::time::{Instant, timeout};
 
 use self::pools::{IDLE_TIMEOUT, Pools};
 use super::round_trips::RoundTrips;
-use super::sent::Sent;
+use super::sent::OutgoingBody;
 use super::{Member, RequestError};
 use crate::message::{
     ASSESSES, DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
@@ -55,37 +55,37 @@ pub(super) struct Link {
     peers: PeerIdentity,
     /// The connections, and the generation of the credentials with which they were opened.
     pool: Mutex<Option<(u64, Arc<Pools>)>>,
-    seen: Mutex<Seen>,
+    poll_state: Mutex<PollState>,
     /// The epoch of this process's database, which every request names.
     epoch: Mutex<Option<HeaderValue>>,
     /// The count of failed polls. Requests that wait for the node watch it, and fail when the node
     /// stops responding.
-    silence: watch::Sender<Silence>,
+    failed_polls: watch::Sender<FailedPolls>,
 }
 
 /// A series of consecutive failed polls.
 #[derive(Debug, Clone, Copy, Default)]
-struct Silence {
+struct FailedPolls {
     /// Distinguishes this series from earlier ones.
-    row: u64,
-    looks: u32,
+    series: u64,
+    count: u32,
 }
 
-impl Silence {
+impl FailedPolls {
     /// Whether enough polls have failed since `before` for the node to count as offline.
-    fn is_away_since(self, before: Self) -> bool {
-        let count_before = if self.row == before.row {
-            before.looks
+    fn is_offline_since(self, before: Self) -> bool {
+        let count_before = if self.series == before.series {
+            before.count
         } else {
             0
         };
-        self.looks >= count_before.saturating_add(FAILURES)
+        self.count >= count_before.saturating_add(MAX_FAILED_POLLS)
     }
 }
 
 /// The results of the recent polls.
 #[derive(Debug, Default)]
-struct Seen {
+struct PollState {
     view: Option<Arc<NodeView>>,
     clock: Option<NodeClock>,
     round_trips: RoundTrips,
@@ -99,9 +99,9 @@ struct Seen {
 struct NodeClock {
     session: u64,
     running_ms: u64,
-    /// The reading was taken between `asked` and `heard`.
-    asked: Instant,
-    heard: Instant,
+    /// The reading was taken between `requested_at` and `received_at`.
+    requested_at: Instant,
+    received_at: Instant,
 }
 
 impl NodeClock {
@@ -109,8 +109,8 @@ impl NodeClock {
         Self {
             session: view.session,
             running_ms: view.running_ms,
-            asked: started,
-            heard: Instant::now(),
+            requested_at: started,
+            received_at: Instant::now(),
         }
     }
 
@@ -128,9 +128,9 @@ impl Link {
             member: member.clone(),
             peers: peers.clone(),
             pool: Mutex::default(),
-            seen: Mutex::default(),
+            poll_state: Mutex::default(),
             epoch: Mutex::default(),
-            silence: watch::Sender::default(),
+            failed_polls: watch::Sender::default(),
         }
     }
 
@@ -168,12 +168,12 @@ impl Link {
     }
 
     /// Polls the node's status.
-    pub(super) async fn look(&self) {
+    pub(super) async fn poll(&self) {
         let pools = self.pools().inspect(|it| it.reads.close_idle(IDLE_TIMEOUT));
         let received_bytes = || pools.as_ref().map_or(0, |it| it.reads.received_bytes());
         let (started, received_before) = (Instant::now(), received_bytes());
-        let response = self.ask_view().await;
-        let mut state = self.seen.lock();
+        let response = self.request_status().await;
+        let mut state = self.poll_state.lock();
         match response {
             Ok(view) => {
                 state
@@ -184,32 +184,29 @@ impl Link {
                 {
                     pools.reads.keep_ready();
                 }
-                *state = Seen {
+                *state = PollState {
                     round_trips: std::mem::take(&mut state.round_trips),
                     clock: Some(NodeClock::of(&view, started)),
                     view: Some(Arc::new(view)),
-                    ..Seen::default()
+                    ..PollState::default()
                 };
-                self.silence.send_if_modified(|failed_polls| {
-                    let had_failed = failed_polls.looks > 0;
+                self.failed_polls.send_if_modified(|failed_polls| {
+                    let had_failed = failed_polls.count > 0;
                     if had_failed {
-                        let series = failed_polls.row + 1;
-                        *failed_polls = Silence {
-                            row: series,
-                            looks: 0,
-                        };
+                        let series = failed_polls.series + 1;
+                        *failed_polls = FailedPolls { series, count: 0 };
                     }
                     had_failed
                 });
             }
             // A saturated link delays the response, but a node whose blocks still arrive is not
             // offline.
-            Err(_) if started.elapsed() >= LOOK_DEADLINE && received_bytes() > received_before => {
+            Err(_) if started.elapsed() >= POLL_TIMEOUT && received_bytes() > received_before => {
                 state.failed = state.failed.max(1);
             }
             Err(error) => {
-                self.silence.send_modify(|failed_polls| {
-                    failed_polls.looks = failed_polls.looks.saturating_add(1)
+                self.failed_polls.send_modify(|failed_polls| {
+                    failed_polls.count = failed_polls.count.saturating_add(1)
                 });
                 state.failed = state.failed.saturating_add(1);
                 state.reason = error.to_string();
@@ -220,26 +217,32 @@ impl Link {
     /// Adds a delete's send time and expiry time to its headers, on the node's own clock. That
     /// clock is known only to within the round trip of the last poll. The send time therefore uses
     /// the latest possible value, and the expiry is counted from the earliest.
-    pub(super) async fn date(&self, headers: &mut HeaderMap) -> Result<(), Unreached> {
-        let known = self.seen.lock().clock;
+    pub(super) async fn add_deadline_headers(
+        &self,
+        headers: &mut HeaderMap,
+    ) -> Result<(), Unreached> {
+        let known = self.poll_state.lock().clock;
         let clock = match known {
             Some(clock) => clock,
             None => {
                 let started = Instant::now();
-                NodeClock::of(&self.ask_view().await?, started)
+                NodeClock::of(&self.request_status().await?, started)
             }
         };
-        headers.insert(SENT, clock.after(clock.asked.elapsed() + ROUNDED));
-        let wanted_for = clock.heard.elapsed() + DELETE_WANTED_FOR;
+        headers.insert(
+            SENT,
+            clock.after(clock.requested_at.elapsed() + CLOCK_ROUNDING),
+        );
+        let wanted_for = clock.received_at.elapsed() + DELETE_WANTED_FOR;
         headers.insert(WANTED_UNTIL, clock.after(wanted_for));
         Ok(())
     }
 
     /// Returns the node's latest status, or the reason why it counts as offline.
     pub(super) fn view(&self) -> Result<Arc<NodeView>, String> {
-        let state = self.seen.lock();
+        let state = self.poll_state.lock();
         match &state.view {
-            Some(view) if state.failed < FAILURES => Ok(Arc::clone(view)),
+            Some(view) if state.failed < MAX_FAILED_POLLS => Ok(Arc::clone(view)),
             _ if state.reason.is_empty() => Err(format!(
                 "node {} has not been contacted yet",
                 self.member.name
@@ -249,26 +252,26 @@ impl Link {
     }
 
     /// Whether the last poll succeeded, so that the state of the node's drives is current.
-    pub(super) fn has_answered(&self) -> bool {
-        self.seen.lock().failed == 0
+    pub(super) fn has_responded(&self) -> bool {
+        self.poll_state.lock().failed == 0
     }
 
     /// Whether the last poll was answered by the node process with this session id.
     pub(super) fn reaches_session(&self, session: u64) -> bool {
-        let state = self.seen.lock();
+        let state = self.poll_state.lock();
         state.failed == 0 && state.view.as_ref().is_some_and(|it| it.session == session)
     }
 
     /// Returns the round-trip measurements, or `None` while the node counts as offline.
     pub(super) fn round_trip(&self) -> Option<RoundTrip> {
-        let state = self.seen.lock();
+        let state = self.poll_state.lock();
         let shortest = state.round_trips.shortest()?;
         let NodeClock {
-            asked: started,
-            heard: received_at,
+            requested_at: started,
+            received_at,
             ..
         } = state.clock?;
-        (state.failed < FAILURES).then(|| RoundTrip {
+        (state.failed < MAX_FAILED_POLLS).then(|| RoundTrip {
             shortest,
             queueing: (received_at - started).saturating_sub(shortest),
             age: started.elapsed(),
@@ -277,12 +280,12 @@ impl Link {
 
     /// Returns the node's latest status, even if it is offline now.
     pub(super) fn last_view(&self) -> Option<Arc<NodeView>> {
-        self.seen.lock().view.clone()
+        self.poll_state.lock().view.clone()
     }
 
-    pub(super) async fn ask_view(&self) -> Result<NodeView, Unreached> {
-        let started = timeout(LOOK_DEADLINE, self.read_json(&format!("node?{ASSESSES}"))).await;
-        let view: NodeView = started.map_err(|_| self.timed_out(LOOK_DEADLINE))??;
+    pub(super) async fn request_status(&self) -> Result<NodeView, Unreached> {
+        let started = timeout(POLL_TIMEOUT, self.read_json(&format!("node?{ASSESSES}"))).await;
+        let view: NodeView = started.map_err(|_| self.timed_out(POLL_TIMEOUT))??;
         if !at_least(&view.version, OLDEST_PEER) {
             Err(self.unreached(format!(
                 "runs release {}, which is older than {OLDEST_PEER}: restart it with release {OURS}",
@@ -304,30 +307,35 @@ impl Link {
         endpoint: &str,
     ) -> Result<T, Unreached> {
         let path = format!("/v{PROTOCOL}/{endpoint}");
-        let response = self.ask(Method::GET, &path, |_| {}, Sent::nothing()).await;
+        let response = self
+            .send(Method::GET, &path, |_| {}, OutgoingBody::empty())
+            .await;
         self.json(response).await
     }
 
     /// Sends `POST /v1/WHAT` with a JSON body and parses the JSON response.
-    pub(super) async fn tell<T: DeserializeOwned>(
+    pub(super) async fn post_json<T: DeserializeOwned>(
         &self,
         endpoint: &str,
         message: &impl Serialize,
     ) -> Result<T, Unreached> {
         let message = serde_json::to_vec(message).expect("messages are maps with text keys");
         let path = format!("/v{PROTOCOL}/{endpoint}");
-        let sent = Sent::Whole(message.into());
-        let response = self.ask(Method::POST, &path, |_| {}, sent).await;
+        let sent = OutgoingBody::Buffered(message.into());
+        let response = self.send(Method::POST, &path, |_| {}, sent).await;
         self.json(response).await
     }
 
     /// Lists a page of a drive's fragments.
-    pub(super) async fn listed(
+    pub(super) async fn list_page(
         &self,
         path: &str,
         drive: DriveId,
     ) -> Result<Vec<String>, StoreError> {
-        match self.ask(Method::GET, path, |_| {}, Sent::nothing()).await {
+        match self
+            .send(Method::GET, path, |_| {}, OutgoingBody::empty())
+            .await
+        {
             Ok(response) => {
                 let ids = self.json(Ok(response)).await;
                 ids.map_err(|error| io_error(drive, error))
@@ -367,25 +375,28 @@ impl Link {
     }
 
     /// Sends a request with the standard timeout.
-    pub(super) async fn ask(
+    pub(super) async fn send(
         &self,
         method: Method,
         path: &str,
         headers: impl FnOnce(&mut HeaderMap),
-        body: Sent,
+        body: OutgoingBody,
     ) -> Result<Response<Incoming>, RequestError> {
-        let started = timeout(DEADLINE, self.ask_long(method, path, headers, body));
+        let started = timeout(
+            DEADLINE,
+            self.send_without_timeout(method, path, headers, body),
+        );
         let late = |_| RequestError::Unreached(self.timed_out(DEADLINE));
         started.await.map_err(late)?
     }
 
     /// Sends a request without a timeout. The caller decides how long to wait.
-    pub(super) async fn ask_long(
+    pub(super) async fn send_without_timeout(
         &self,
         method: Method,
         path: &str,
         headers: impl FnOnce(&mut HeaderMap),
-        body: Sent,
+        body: OutgoingBody,
     ) -> Result<Response<Incoming>, RequestError> {
         let mut head = self.head(method, headers);
         let len = body.size_hint().exact().unwrap_or_default();
@@ -409,14 +420,14 @@ impl Link {
     /// Call before a read that may be the first of many. If the node is far, this opens connections
     /// for the later reads.
     pub(super) fn expect_more_reads(&self) {
-        let is_far = self.seen.lock().round_trips.is_far();
+        let is_far = self.poll_state.lock().round_trips.is_far();
         if is_far && let Ok(pools) = self.pools() {
             pools.reads.prepare_growth();
         }
     }
 
     /// Sends a GET whose body is read without a copy. Returns `None` if it has to be repeated with
-    /// [`Link::ask`].
+    /// [`Link::send`].
     pub(super) async fn get_direct(
         &self,
         path: &str,
@@ -462,11 +473,11 @@ impl Link {
         &self,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, RequestError> {
-        let mut failed_polls = self.silence.subscribe();
+        let mut failed_polls = self.failed_polls.subscribe();
         let before = *failed_polls.borrow();
         let response = tokio::select! {
             response = request => response.map_err(|error| self.unreached(describe_cause(&error))),
-            _ = failed_polls.wait_for(|now| now.is_away_since(before)) => {
+            _ = failed_polls.wait_for(|now| now.is_offline_since(before)) => {
                 Err(self.unreached("has stopped responding"))
             }
         };
@@ -509,12 +520,12 @@ fn describe_cause(error: &dyn std::error::Error) -> String {
 
 /// Number of failed polls after which a node counts as offline and its pending requests fail. A
 /// single poll may be lost by chance.
-const FAILURES: u32 = 2;
+const MAX_FAILED_POLLS: u32 = 2;
 /// Timeout for a poll.
-const LOOK_DEADLINE: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the head of a response. A sleeping disk needs ten seconds to spin up.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The maximum rounding error of two clocks with millisecond resolution.
-const ROUNDED: Duration = Duration::from_millis(2);
+const CLOCK_ROUNDING: Duration = Duration::from_millis(2);
 /// Maximum size of a JSON response.
 const MAX_JSON_BYTES: usize = 16 << 20;

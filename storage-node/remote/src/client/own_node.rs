@@ -16,7 +16,7 @@ use http::Method;
 
 use super::link::Link;
 use super::zones::Zone;
-use super::{RemoteStore, name_generation};
+use super::{RemoteStore, add_generation_header};
 use crate::server::NodeApi;
 
 impl RemoteStore {
@@ -39,7 +39,7 @@ impl RemoteStore {
             return Ok(None);
         };
         let generation = self.generation.filter(|_| method == Method::PUT);
-        let head = link.head(method, |headers| name_generation(generation, headers));
+        let head = link.head(method, |headers| add_generation_header(generation, headers));
         let store = node.admit(drive, Some(id), &head).await;
         store
             .map(Some)

@@ -13,9 +13,9 @@ use holdfast_types::{Buffer, DriveId, FragmentHeader, StoreError};
 use http::{HeaderMap, Method, Response};
 use hyper::body::Incoming;
 
-use super::answered;
 use super::link::Link;
-use super::sent::Sent;
+use super::or_store_error;
+use super::sent::OutgoingBody;
 use crate::frame::{CHECKSUM_LEN, FrameError, Frames, checksum};
 use crate::message::{BAD_BLOCKS, STORED, describe, fragment_path, io_error};
 
@@ -44,7 +44,7 @@ pub(super) async fn read(
         describe(header, headers);
         headers.insert(STORED, 1.into());
     });
-    if let Some(response) = answered(request.await, drive, &header.id)? {
+    if let Some(response) = or_store_error(request.await, drive, &header.id)? {
         let blocks = match response.headers().contains_key(STORED) {
             true => read_stored(response.into_body(), header, numbers.clone()).await,
             false => read_verified(response, header, numbers.clone())
@@ -55,15 +55,15 @@ pub(super) async fn read(
             return Ok(blocks);
         }
     }
-    let request = link.ask(
+    let request = link.send(
         Method::GET,
         &path,
         |it| describe(header, it),
-        Sent::nothing(),
+        OutgoingBody::empty(),
     );
-    let response = answered(request.await, drive, &header.id)?;
+    let response = or_store_error(request.await, drive, &header.id)?;
     let lens = numbers.map(|number| header.block_len(number));
-    take_blocks(response, first, lens.collect(), drive).await
+    read_blocks(response, first, lens.collect(), drive).await
 }
 
 /// Reads the stored checksums followed by their blocks. Returns `None` if any block does not match.
@@ -117,7 +117,7 @@ async fn read_block(body: &mut DirectBody, len: u32) -> io::Result<Bytes> {
 }
 
 /// Like [`read_verified`] for a hyper response, with blocks of these lengths numbered from `first`.
-pub(super) async fn take_blocks(
+pub(super) async fn read_blocks(
     response: Response<Incoming>,
     first: u64,
     lens: Vec<u32>,

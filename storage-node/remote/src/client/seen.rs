@@ -14,16 +14,16 @@ use parking_lot::Mutex;
 
 use super::link::Link;
 use super::zones::Zones;
-use super::{Members, Place, round_trips};
+use super::{DriveRoute, Members, round_trips};
 use crate::message::NodeView;
 
 /// The state of all drives as of one poll, and the node of each.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct DriveStates {
     /// The members whose nodes were polled.
     pub(super) members: Arc<Members>,
     pub(super) drives: Arc<Vec<Drive>>,
-    pub(super) places: HashMap<DriveId, Place>,
+    pub(super) routes: HashMap<DriveId, DriveRoute>,
     /// Each region that has drives, and the round trip to its nodes.
     pub(super) regions: BTreeMap<Region, Option<Duration>>,
     /// Drives whose node does not respond to this process, or can't be used.
@@ -63,7 +63,7 @@ impl std::fmt::Display for DriveConflict {
     }
 }
 
-impl Seen {
+impl DriveStates {
     /// Builds the state of the drives of `members` from their nodes' latest status.
     pub(super) fn of(members: &Members, links: &[Arc<Link>], zones: &Zones) -> Self {
         let views = links.iter().map(|link| {
@@ -72,7 +72,7 @@ impl Seen {
         });
         let views: BTreeMap<&str, _> = views.collect();
         let mut states = Self::default();
-        states.places.reserve(members.drives.len());
+        states.routes.reserve(members.drives.len());
         let mut drives = Vec::with_capacity(members.drives.len());
         for recorded in &members.drives {
             let node = views.get(&*recorded.node);
@@ -94,7 +94,7 @@ impl Seen {
             if let Some((link, view, _)) = node {
                 if shown.is_some() {
                     let (link, zone) = (Arc::clone(link), zones.get(&drive.zone));
-                    states.places.insert(drive.id, Place { link, zone });
+                    states.routes.insert(drive.id, DriveRoute { link, zone });
                 } else if let Ok(view) = view {
                     drive.reason.extend(unopened_reason(view, recorded));
                 }
@@ -112,7 +112,7 @@ impl Seen {
         let online = views.values().filter_map(|(_, view, _)| view.as_ref().ok());
         states.conflicts = conflicts(&drives, online.flat_map(|view| &view.drives));
         let measured = drives.iter().map(|drive| {
-            let route = states.places.get(&drive.id);
+            let route = states.routes.get(&drive.id);
             let round_trip = route.and_then(|it| it.link.round_trip());
             (&drive.region, round_trip.map(|it| it.shortest))
         });

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::batch::Batch;
 
 /// A request body, either buffered or streamed.
-pub(super) enum Sent {
+pub(super) enum OutgoingBody {
     /// A body that is entirely in memory.
     Buffered(Bytes),
     /// A body that is streamed as it is produced.
@@ -26,18 +26,18 @@ pub(super) enum Sent {
 #[error("the write was aborted")]
 pub(super) struct WriteAborted;
 
-impl Sent {
-    pub(super) const fn nothing() -> Self {
+impl OutgoingBody {
+    pub(super) const fn empty() -> Self {
         Self::Buffered(Bytes::new())
     }
 
     /// Creates a streamed body of `len` bytes.
-    pub(super) const fn made(batches: mpsc::Receiver<Batch>, len: u64) -> Self {
+    pub(super) const fn streamed(batches: mpsc::Receiver<Batch>, len: u64) -> Self {
         Self::Streamed { batches, left: len }
     }
 }
 
-impl Body for Sent {
+impl Body for OutgoingBody {
     type Data = Batch;
     type Error = WriteAborted;
 

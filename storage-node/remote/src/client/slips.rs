@@ -13,7 +13,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use tokio::runtime::Handle;
 
-use super::sent::Sent;
+use super::sent::OutgoingBody;
 use super::{RemoteStore, RequestError};
 use crate::frame::checksum;
 use crate::message::{
@@ -34,7 +34,7 @@ struct ManifestReader(Bytes);
 
 /// A manifest being written. It is sent when it is published.
 struct ManifestWriter {
-    shelf: NodeFileStore,
+    file_store: NodeFileStore,
     bytes: BytesMut,
 }
 
@@ -47,29 +47,29 @@ impl RemoteStore {
     /// Returns the backup manifest stores of all nodes' drives. Must be called within a runtime,
     /// and the stores must be used on blocking threads.
     pub fn slips(&self) -> Vec<Arc<dyn FileStore>> {
-        let states = Arc::clone(&self.shared.seen.read());
+        let states = Arc::clone(&self.shared.drive_states.read());
         let drives = states.drives.iter().map(|drive| NodeFileStore {
             store: self.clone(),
             drive: drive.id,
             runtime: Handle::current(),
         });
-        drives.map(|shelf| Arc::new(shelf) as _).collect()
+        drives.map(|file_store| Arc::new(file_store) as _).collect()
     }
 }
 
 impl NodeFileStore {
     /// Sends the drive's node a request for one manifest, or for all of them if `name` is empty.
-    fn ask(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
+    fn send(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
         let path = manifests_path(self.drive, name);
         self.runtime
-            .block_on(ask(&self.store, self.drive, method, &path, body))
+            .block_on(send(&self.store, self.drive, method, &path, body))
     }
 }
 
 struct NodeJournal(RemoteStore);
 
 impl NodeJournal {
-    async fn ask(
+    async fn send(
         &self,
         drive: DriveId,
         method: Method,
@@ -77,7 +77,7 @@ impl NodeJournal {
         body: Bytes,
     ) -> io::Result<Bytes> {
         let path = format!("/v{PROTOCOL}/drives/{drive}/journal{rest}");
-        ask(&self.0, drive, method, &path, body).await
+        send(&self.0, drive, method, &path, body).await
     }
 }
 
@@ -87,7 +87,7 @@ impl JournalStore for NodeJournal {
         let mut names: Vec<String> = Vec::new();
         loop {
             let query = format!("?after={}", names.last().map_or("", String::as_str));
-            let page = self.ask(drive, Method::GET, query, Bytes::new()).await?;
+            let page = self.send(drive, Method::GET, query, Bytes::new()).await?;
             let page: Vec<String> = serde_json::from_slice(&page)?;
             let is_last = page.len() < NAMES_PER_PAGE;
             names.extend(page);
@@ -98,25 +98,25 @@ impl JournalStore for NodeJournal {
     }
 
     async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes> {
-        let body = self.ask(drive, Method::GET, format!("/{name}"), Bytes::new());
+        let body = self.send(drive, Method::GET, format!("/{name}"), Bytes::new());
         verify_manifest(body.await?).map_err(io::Error::other)
     }
 
     async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
         let body = [checksum(0, &content), content].concat().into();
-        self.ask(drive, Method::PUT, format!("/{name}"), body)
+        self.send(drive, Method::PUT, format!("/{name}"), body)
             .await
             .map(drop)
     }
 
     async fn remove(&self, drive: DriveId, name: &str) -> io::Result<()> {
-        self.ask(drive, Method::DELETE, format!("/{name}"), Bytes::new())
+        self.send(drive, Method::DELETE, format!("/{name}"), Bytes::new())
             .await
             .map(drop)
     }
 }
 
-async fn ask(
+async fn send(
     store: &RemoteStore,
     drive: DriveId,
     method: Method,
@@ -125,7 +125,7 @@ async fn ask(
 ) -> io::Result<Bytes> {
     // Fail at once for a drive that is known to be offline, because many files are read in
     // sequence.
-    let states = Arc::clone(&store.shared.seen.read());
+    let states = Arc::clone(&store.shared.drive_states.read());
     if let Some(offline) = states
         .drives
         .iter()
@@ -134,7 +134,9 @@ async fn ask(
         return Err(io::Error::other(offline.reason.clone()));
     }
     let link = store.link(drive).map_err(io::Error::other)?;
-    let result = link.ask(method, path, |_| {}, Sent::Whole(body)).await;
+    let result = link
+        .send(method, path, |_| {}, OutgoingBody::Buffered(body))
+        .await;
     let response = result.map_err(|error| to_io_error(error, link.name()))?;
     tokio::time::timeout(BODY_DEADLINE, read_body(response.into_body())).await?
 }
@@ -171,12 +173,12 @@ impl FileStore for NodeFileStore {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let names = self.ask(Method::GET, "", Bytes::new())?;
+        let names = self.send(Method::GET, "", Bytes::new())?;
         serde_json::from_slice(&names).map_err(io::Error::other)
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
-        let manifest = verify_manifest(self.ask(Method::GET, name, Bytes::new())?);
+        let manifest = verify_manifest(self.send(Method::GET, name, Bytes::new())?);
         Ok(Box::new(ManifestReader(
             manifest.map_err(io::Error::other)?,
         )))
@@ -184,13 +186,13 @@ impl FileStore for NodeFileStore {
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         Ok(Box::new(ManifestWriter {
-            shelf: self.clone(),
+            file_store: self.clone(),
             bytes: BytesMut::new(),
         }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.ask(Method::DELETE, name, Bytes::new()).map(drop)
+        self.send(Method::DELETE, name, Bytes::new()).map(drop)
     }
 }
 
@@ -221,6 +223,8 @@ impl FileWriter for ManifestWriter {
     fn publish(&mut self, name: &str) -> io::Result<()> {
         let manifest = std::mem::take(&mut self.bytes).freeze();
         let body = [checksum(0, &manifest), manifest].concat();
-        self.shelf.ask(Method::PUT, name, body.into()).map(drop)
+        self.file_store
+            .send(Method::PUT, name, body.into())
+            .map(drop)
     }
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Shared;
 use super::batch::Batch;
 use super::link::Link;
-use super::sent::Sent;
+use super::sent::OutgoingBody;
 use crate::frame::{FrameError, Frames, checksum};
 use crate::message::PROTOCOL;
 use crate::spool::{
@@ -84,7 +84,7 @@ impl RemoteSpool {
     }
 
     fn node_of(&self, blob: BlobId, chunk: u64) -> Option<Arc<SpoolNode>> {
-        let states = Arc::clone(&self.shared.seen.read());
+        let states = Arc::clone(&self.shared.drive_states.read());
         let (drives, key) = (states.drives_in(&self.region), block_number(blob, chunk));
         let online = drives.iter().filter(|it| it.state == DriveState::Online);
         let drive = online.max_by_key(|drive| {
@@ -92,7 +92,7 @@ impl RemoteSpool {
             name.update(drive.node.as_bytes());
             mix(name.finalize() ^ mix(key))
         })?;
-        let (link, mut nodes) = (&states.places.get(&drive.id)?.link, self.nodes.lock());
+        let (link, mut nodes) = (&states.routes.get(&drive.id)?.link, self.nodes.lock());
         if nodes
             .get(link.name())
             .is_none_or(|it| !Arc::ptr_eq(&it.link, link))
@@ -141,7 +141,9 @@ impl Spool for RemoteSpool {
         let found = claim.node.unless_failing(silence, request).await?;
         claim.is_held = found.contains(&Spooled::Claimed);
         if claim.is_held {
-            claim.node.tell(|state| state.held.extend([claim.id]));
+            claim
+                .node
+                .update_state(|state| state.held.extend([claim.id]));
         }
         Some((found, Box::new(claim)))
     }
@@ -150,7 +152,7 @@ impl Spool for RemoteSpool {
         let nodes = (0..len.div_ceil(CHUNK_BYTES)).filter_map(|chunk| self.node_of(blob, chunk));
         let nodes = BTreeMap::from_iter(nodes.map(|it| (it.link.name().to_owned(), it)));
         for node in nodes.values() {
-            node.tell(|state| state.next_renewal.released.push(blob));
+            node.update_state(|state| state.next_renewal.released.push(blob));
         }
     }
 }
@@ -190,11 +192,11 @@ impl SpoolNode {
     async fn look_up(self: &Arc<Self>, blob: BlobId, lookup: &Lookup) -> Option<Vec<Spooled>> {
         let (path, body) = (
             path_of(blob),
-            Sent::Whole(serde_json::to_vec(lookup).ok()?.into()),
+            OutgoingBody::Buffered(serde_json::to_vec(lookup).ok()?.into()),
         );
         let response = self
             .link
-            .ask_long(Method::POST, &path, |_| {}, body)
+            .send_without_timeout(Method::POST, &path, |_| {}, body)
             .await
             .ok()?;
         let (mut frames, mut found) = (Frames::new(response.into_body()), Vec::new());
@@ -211,7 +213,7 @@ impl SpoolNode {
                     Err(error) => {
                         if matches!(error, FrameError::Corrupted(_)) {
                             tracing::warn!(node = self.link.name(), %blob, "a block in the spool is damaged: reading its source");
-                            self.tell(|state| state.next_renewal.damaged.push(blob));
+                            self.update_state(|state| state.next_renewal.damaged.push(blob));
                         }
                         return None;
                     }
@@ -243,9 +245,12 @@ impl SpoolNode {
         let ((sender, batches), len) = (mpsc::channel(1), batch.remaining() as u64);
         sender.try_send(batch).ok()?;
         let path = path_of(blob);
-        let stored = self
-            .link
-            .ask_long(Method::PUT, &path, |_| {}, Sent::made(batches, len));
+        let stored = self.link.send_without_timeout(
+            Method::PUT,
+            &path,
+            |_| {},
+            OutgoingBody::streamed(batches, len),
+        );
         stored.await.ok().map(drop)
     }
 
@@ -258,7 +263,7 @@ impl SpoolNode {
     }
 
     /// Changes the state, and starts the renewals that report it.
-    fn tell(self: &Arc<Self>, change: impl FnOnce(&mut NodeState)) {
+    fn update_state(self: &Arc<Self>, change: impl FnOnce(&mut NodeState)) {
         let mut state = self.state.lock();
         change(&mut state);
         // There is no runtime while the process ends.
@@ -277,7 +282,7 @@ impl SpoolNode {
                 return;
             };
             let _claims_pass_to_others =
-                timeout(MAX_SILENCE, self.link.tell::<()>("spool", &renewal)).await;
+                timeout(MAX_SILENCE, self.link.post_json::<()>("spool", &renewal)).await;
         }
     }
 
@@ -332,7 +337,7 @@ impl Drop for RemoteClaim {
         self.node.state.lock().held.remove(&self.id);
         if self.is_held {
             self.node
-                .tell(|state| state.next_renewal.ended.push(self.id));
+                .update_state(|state| state.next_renewal.ended.push(self.id));
         }
     }
 }

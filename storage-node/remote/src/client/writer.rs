@@ -14,11 +14,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::Place;
-use super::answered;
+use super::DriveRoute;
 use super::batch::Batch;
 use super::link::Link;
-use super::sent::Sent;
+use super::or_store_error;
+use super::sent::OutgoingBody;
 use super::zones::Zone;
 use crate::frame::{COMMIT, checksum, write_len};
 use crate::message::{describe, fragment_path, io_error};
@@ -37,7 +37,7 @@ const SHORT_BYTES: u64 = 32 << 10;
 
 /// Starts writing a fragment. Dropping the writer aborts the request, and the node keeps nothing.
 pub(super) fn create(
-    route: Place,
+    route: DriveRoute,
     drive: DriveId,
     header: FragmentHeader,
     extra_headers: HeaderMap,
@@ -46,7 +46,7 @@ pub(super) fn create(
         return Box::new(RemoteWriter::new(route, drive, header, extra_headers));
     }
     Box::new(ShortWriter {
-        place: route,
+        route,
         drive,
         header,
         extra_headers,
@@ -56,7 +56,7 @@ pub(super) fn create(
 
 /// Writes a fragment of one short block.
 struct ShortWriter {
-    place: Place,
+    route: DriveRoute,
     drive: DriveId,
     header: FragmentHeader,
     extra_headers: HeaderMap,
@@ -74,8 +74,8 @@ impl FragmentWriter for ShortWriter {
     async fn commit(self: Box<Self>) -> Result<(), StoreError> {
         let block = self.block.ok_or(INCOMPLETE)?;
         let body = [&checksum(0, &block)[..], &block[..], &COMMIT[..]].concat();
-        self.place.zone.count_written(block.len());
-        let (link, sent) = (&self.place.link, Sent::Whole(body.into()));
+        self.route.zone.count_written(block.len());
+        let (link, sent) = (&self.route.link, OutgoingBody::Buffered(body.into()));
         put(link, self.drive, &self.header, self.extra_headers, sent).await
     }
 }
@@ -85,15 +85,17 @@ async fn put(
     drive: DriveId,
     header: &FragmentHeader,
     extra_headers: HeaderMap,
-    body: Sent,
+    body: OutgoingBody,
 ) -> Result<(), StoreError> {
     let path = fragment_path(drive, &header.id);
     let describe = |headers: &mut HeaderMap| {
         describe(header, headers);
         headers.extend(extra_headers);
     };
-    let response = link.ask_long(Method::PUT, &path, describe, body).await;
-    answered(response, drive, &header.id).map(drop)
+    let response = link
+        .send_without_timeout(Method::PUT, &path, describe, body)
+        .await;
+    or_store_error(response, drive, &header.id).map(drop)
 }
 
 /// Checks that the fragment has a block `number`, and that `block` has the right length for it.
@@ -127,13 +129,13 @@ struct RemoteWriter {
 
 impl RemoteWriter {
     fn new(
-        Place { link, zone }: Place,
+        DriveRoute { link, zone }: DriveRoute,
         drive: DriveId,
         header: FragmentHeader,
         extra_headers: HeaderMap,
     ) -> Self {
         let (batches, receiver) = mpsc::channel(QUEUE);
-        let body = Sent::made(receiver, write_len(&header));
+        let body = OutgoingBody::streamed(receiver, write_len(&header));
         let described = header.clone();
         let response =
             tokio::spawn(async move { put(&link, drive, &described, extra_headers, body).await });

@@ -14,9 +14,9 @@ use crate::message::Failure;
 
 /// A response body that consists of a few pieces of known length.
 #[derive(Debug, Default)]
-pub struct Answer(VecDeque<Bytes>);
+pub struct ResponseBody(VecDeque<Bytes>);
 
-impl Answer {
+impl ResponseBody {
     pub(super) fn text(text: &'static str) -> Self {
         Self([Bytes::from_static(text.as_bytes())].into())
     }
@@ -43,13 +43,13 @@ impl Answer {
     }
 }
 
-impl FromIterator<Bytes> for Answer {
+impl FromIterator<Bytes> for ResponseBody {
     fn from_iter<I: IntoIterator<Item = Bytes>>(pieces: I) -> Self {
         Self(pieces.into_iter().filter(|it| !it.is_empty()).collect())
     }
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = !;
 

@@ -64,7 +64,7 @@ impl RecentWrites {
 type Fence = Arc<RwLock<Option<u64>>>;
 
 /// The guard of an admitted delete. No write under a newer lease starts until it is dropped.
-pub(super) type MayDelete = OwnedRwLockReadGuard<Option<u64>>;
+pub(super) type DeleteGuard = OwnedRwLockReadGuard<Option<u64>>;
 
 impl Fences {
     pub(super) fn new(session: u64) -> Self {
@@ -90,15 +90,15 @@ impl Fences {
     }
 
     /// Returns a drive's fence, loading it from the drive on first use.
-    pub(super) async fn learn(&self, shelf: Arc<dyn FileStore>) -> Result<Fence, Failure> {
+    pub(super) async fn load(&self, file_store: Arc<dyn FileStore>) -> Result<Fence, Failure> {
         let fence = {
             let mut drives = self.drives.lock();
-            Arc::clone(drives.entry(shelf.drive()).or_default())
+            Arc::clone(drives.entry(file_store.drive()).or_default())
         };
         if fence.read().await.is_none() {
             let mut highest = fence.write().await;
             if highest.is_none() {
-                let names = tokio::task::spawn_blocking(move || shelf.list());
+                let names = tokio::task::spawn_blocking(move || file_store.list());
                 let names = names.await.map_err(failed)?.map_err(failed)?;
                 let highest_saved = names.iter().filter_map(|name| generation_of(name)).max();
                 *highest = Some(highest_saved.unwrap_or_default());
@@ -114,7 +114,7 @@ impl Fences {
         drive: DriveId,
         fragment: Option<&FragmentId>,
         head: &Parts,
-    ) -> Result<Option<MayDelete>, Failure> {
+    ) -> Result<Option<DeleteGuard>, Failure> {
         if head.method == Method::DELETE {
             self.refuse_late(head)?;
         }
@@ -122,11 +122,11 @@ impl Fences {
             return Ok(None);
         };
         let mut shelves = store.shelves(FileStoreFolder::Fence).into_iter();
-        let Some(shelf) = shelves.find(|shelf| shelf.drive() == drive) else {
+        let Some(file_store) = shelves.find(|file_store| file_store.drive() == drive) else {
             // The drive is unavailable. The store reports the reason.
             return Ok(None);
         };
-        let fence = self.learn(Arc::clone(&shelf)).await?;
+        let fence = self.load(Arc::clone(&file_store)).await?;
         match head.method {
             Method::DELETE => {
                 let highest = fence.read_owned().await;
@@ -147,8 +147,9 @@ impl Fences {
                 // fragment.
                 let mut highest = fence.write().await;
                 if *highest < Some(generation) {
-                    let saved =
-                        tokio::task::spawn_blocking(move || save_generation(&*shelf, generation));
+                    let saved = tokio::task::spawn_blocking(move || {
+                        save_generation(&*file_store, generation)
+                    });
                     saved.await.map_err(failed)?.map_err(failed)?;
                     *highest = Some(generation);
                 }
@@ -206,14 +207,14 @@ fn parse_node_time(head: &Parts, name: &str) -> Result<Option<(u64, u64)>, Failu
 }
 
 /// Durably records that a drive was written under `generation`, in the name of an empty file.
-fn save_generation(shelf: &dyn FileStore, generation: u64) -> io::Result<()> {
-    match shelf.create()?.publish(&name_of(generation)) {
+fn save_generation(file_store: &dyn FileStore, generation: u64) -> io::Result<()> {
+    match file_store.create()?.publish(&name_of(generation)) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    for name in shelf.list()? {
+    for name in file_store.list()? {
         if generation_of(&name).is_some_and(|older| older < generation) {
-            shelf.remove(&name)?;
+            file_store.remove(&name)?;
         }
     }
     Ok(())

@@ -37,7 +37,7 @@ impl Findings {
         self.waiting.lock().iter().cloned().collect()
     }
 
-    pub(super) fn noted(&self, findings: Vec<BadFragment>) {
+    pub(super) fn acknowledge(&self, findings: Vec<BadFragment>) {
         for finding in findings {
             self.waiting.lock().remove(&finding);
         }
@@ -105,14 +105,14 @@ mod tests {
         assert!(report().await.is_err());
         let mut other = findings.all().remove(0);
         other.is_missing = true;
-        findings.noted(vec![other]);
+        findings.acknowledge(vec![other]);
         assert_eq!(findings.all().len(), BATCH, "another finding was noted");
 
-        let (reported, ()) = tokio::join!(report(), async { findings.noted(findings.all()) });
+        let (reported, ()) = tokio::join!(report(), async { findings.acknowledge(findings.all()) });
         assert_eq!((reported, findings.all().len()), (Ok(()), 1));
         assert!(findings.flush(drive).await.is_err());
         assert_eq!(findings.flush(DriveId::generate()).await, Ok(()));
-        findings.noted(findings.all());
+        findings.acknowledge(findings.all());
         assert_eq!(findings.flush(drive).await, Ok(()));
     }
 }

@@ -7,7 +7,7 @@ use holdfast_storage_node::folders::{FoundDrive, NewDrive, NewDriveError, look};
 use holdfast_storage_node::{DriveIdentity, IdentityError, read_identity};
 use holdfast_types::{ClusterId, Drive};
 
-use super::node::{NodeError, not_made};
+use super::node::{NodeError, unusable_folder};
 use crate::message::UnopenedDrive;
 
 /// A folder that has a drive.
@@ -32,10 +32,10 @@ pub(super) async fn find(folder: &Path) -> Result<Option<DriveFolder>, NodeError
     let probed = path.clone();
     let read = move || look(&probed.clone(), move || read_identity(&probed));
     let result = tokio::task::spawn_blocking(read).await;
-    match result.map_err(not_made)?.map_err(not_made)? {
+    match result.map_err(unusable_folder)?.map_err(unusable_folder)? {
         Ok(identity) => Ok(Some(DriveFolder { path, identity })),
         Err(IdentityError::NotFormatted { .. }) => Ok(None),
-        Err(error) => Err(not_made(error)),
+        Err(error) => Err(unusable_folder(error)),
     }
 }
 
@@ -71,18 +71,18 @@ pub(super) async fn make_drive(
         may_adopt: false,
     };
     let result = tokio::task::spawn_blocking(move || new.make()).await;
-    match result.map_err(not_made)? {
+    match result.map_err(unusable_folder)? {
         Ok(FoundDrive { id, .. }) => Ok(FoundDrive {
             id,
             path: folder.to_owned(),
         }),
-        Err(NewDriveError::SharedDisk { with, .. }) => Err(not_made(format!(
+        Err(NewDriveError::SharedDisk { with, .. }) => Err(unusable_folder(format!(
             "{} is on the same disk as {}, and would be lost with it: mount its disk first, or set \
              storage_node.shared_disk = true on the node",
             folder.display(),
             with.display()
         ))),
-        Err(error) => Err(not_made(error)),
+        Err(error) => Err(unusable_folder(error)),
     }
 }
 

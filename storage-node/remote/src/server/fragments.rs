@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{Method, Response};
 use http_body::Body;
 
-use super::answer::Answer;
+use super::answer::ResponseBody;
 use crate::frame::{COMMIT, Frames, checksum};
 use crate::message::{
     BAD_BLOCKS, DELETED, Failure, MAX_LISTED, STORED, WAITED, describe, parse_header,
@@ -19,13 +19,13 @@ use crate::message::{
 use crate::wanted::WantedFragment;
 
 /// Answers a request for the fragments of a drive, or for one of them.
-pub(super) async fn answer<B>(
+pub(super) async fn handle<B>(
     store: &LocalStore,
     drive: DriveId,
     fragment: Option<FragmentId>,
     head: &Parts,
     body: B,
-) -> Result<Response<Answer>, Failure>
+) -> Result<Response<ResponseBody>, Failure>
 where
     B: Body<Data = Bytes> + Send + Unpin,
     B::Error: fmt::Display,
@@ -40,18 +40,18 @@ where
         Method::PUT => {
             let header = parse_header(id, &head.headers)?;
             write(store, drive, header, body).await?;
-            Ok(Answer::done())
+            Ok(ResponseBody::done())
         }
         Method::GET if parameter(head, "stat").is_some() => {
             let header = store.stat(drive, &id).await?;
-            let mut response = Response::new(Answer::default());
+            let mut response = Response::new(ResponseBody::default());
             describe(&header, response.headers_mut());
             Ok(response)
         }
         Method::GET if parameter(head, "prefetch").is_some() => {
             let header = parse_header(id, &head.headers)?;
             let (first, count) = (number(head, "first")?, number(head, "prefetch")?);
-            let mut response = Response::new(Answer::default());
+            let mut response = Response::new(ResponseBody::default());
             if store.prefetch(drive, &header, first, count).await? == Prefetched::AfterWaiting {
                 response.headers_mut().insert(WAITED, 1.into());
             }
@@ -73,12 +73,12 @@ where
 }
 
 /// Returns the response to a delete.
-pub(super) fn deleted(deleted: Deleted) -> Response<Answer> {
+pub(super) fn deleted(deleted: Deleted) -> Response<ResponseBody> {
     let deleted = match deleted {
         Deleted::Removed => "removed",
         Deleted::Absent => "absent",
     };
-    let mut response = Answer::done();
+    let mut response = ResponseBody::done();
     let deleted = HeaderValue::from_static(deleted);
     response.headers_mut().insert(DELETED, deleted);
     response
@@ -118,7 +118,7 @@ async fn read(
     header: &FragmentHeader,
     first: u64,
     count: u64,
-) -> Result<Response<Answer>, Failure> {
+) -> Result<Response<ResponseBody>, Failure> {
     let blocks = store.read(drive, header, first, count).await?.blocks;
     Ok(with_blocks(first, blocks))
 }
@@ -131,7 +131,7 @@ async fn splice(
     first: u64,
     count: u64,
     head: &Parts,
-) -> Result<Option<Response<Answer>>, Failure> {
+) -> Result<Option<Response<ResponseBody>>, Failure> {
     let prepare = || {
         head.headers.get(STORED)?;
         let splicer = head.extensions.get::<Splicer>()?;
@@ -152,7 +152,7 @@ async fn splice(
     };
     let table: Bytes = table.into_iter().flat_map(u64::to_le_bytes).collect();
     let blocks = pipes.into_iter().map(|pipe| splicer.placeholder(pipe));
-    let mut response = Response::new([table].into_iter().chain(blocks).collect::<Answer>());
+    let mut response = Response::new([table].into_iter().chain(blocks).collect::<ResponseBody>());
     response.headers_mut().insert(STORED, 1.into());
     Ok(Some(response))
 }
@@ -164,9 +164,9 @@ async fn verify(
     header: &FragmentHeader,
     first: u64,
     count: u64,
-) -> Result<Response<Answer>, Failure> {
+) -> Result<Response<ResponseBody>, Failure> {
     let bad = store.first_bad_block(drive, header, first, count).await?;
-    let mut response = Response::new(Answer::default());
+    let mut response = Response::new(ResponseBody::default());
     if let Some(bad) = bad {
         let position = HeaderValue::from(bad - first);
         response.headers_mut().insert(BAD_BLOCKS, position);
@@ -179,7 +179,7 @@ pub(super) async fn read_many(
     store: &dyn FragmentStore,
     drive: DriveId,
     wanted: Vec<WantedFragment>,
-) -> Result<Response<Answer>, Failure> {
+) -> Result<Response<ResponseBody>, Failure> {
     let headers = wanted.iter().map(WantedFragment::header);
     let headers = headers.collect::<Result<Vec<_>, _>>()?;
     let lens = headers.iter().map(|it| it.blob_len);
@@ -193,7 +193,7 @@ pub(super) async fn read_many(
     Ok(with_blocks(0, store.read_many(drive, &headers).await?))
 }
 
-fn with_blocks(first: u64, blocks: Vec<Option<Bytes>>) -> Response<Answer> {
+fn with_blocks(first: u64, blocks: Vec<Option<Bytes>>) -> Response<ResponseBody> {
     let bad: Vec<String> = (0..)
         .zip(&blocks)
         .filter(|(_, block)| block.is_none())
@@ -202,7 +202,7 @@ fn with_blocks(first: u64, blocks: Vec<Option<Bytes>>) -> Response<Answer> {
     let numbered = (first..).zip(blocks);
     let whole = numbered.filter_map(|(number, block)| Some((number, block?)));
     let pieces = whole.flat_map(|(number, block)| [checksum(number, &block), block]);
-    let mut response = Response::new(pieces.collect::<Answer>());
+    let mut response = Response::new(pieces.collect::<ResponseBody>());
     if !bad.is_empty() {
         let bad = HeaderValue::from_str(&bad.join(","));
         let bad = bad.expect("numbers and commas");
@@ -215,7 +215,7 @@ async fn list(
     store: &dyn FragmentStore,
     drive: DriveId,
     head: &Parts,
-) -> Result<Response<Answer>, Failure> {
+) -> Result<Response<ResponseBody>, Failure> {
     let after = match parameter(head, "after") {
         None => None,
         Some(after) => Some(after.parse().map_err(Failure::invalid)?),
@@ -223,7 +223,7 @@ async fn list(
     let limit = number(head, "limit")?.min(MAX_LISTED as u64);
     let ids = store.list(drive, after.as_ref(), limit as usize).await?;
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-    Ok(Answer::json(&ids))
+    Ok(ResponseBody::json(&ids))
 }
 
 /// Returns a query parameter. The values are ids and numbers, which need no decoding.

@@ -251,7 +251,7 @@ impl Node {
     async fn add_drive(&self, cluster: ClusterId, found: FoundDrive) -> Result<(), NodeError> {
         let store = self.open_store(cluster).await?;
         let drive = self.drive_config(&found);
-        store.add(drive).await.map_err(not_made)?;
+        store.add(drive).await.map_err(unusable_folder)?;
         self.start_drive_tasks(&store, &found);
         Ok(())
     }
@@ -286,11 +286,11 @@ impl Node {
         tracing::info!(drive = %found.id, path = %found.path.display(), "opened a drive");
         self.scrub(store, found.id);
         let mut shelves = store.shelves(FileStoreFolder::Fence).into_iter();
-        if let Some(shelf) = shelves.find(|shelf| shelf.drive() == found.id) {
+        if let Some(file_store) = shelves.find(|file_store| file_store.drive() == found.id) {
             let fences = Arc::clone(&self.fences);
             // A fence that can't be read now is read at the drive's first delete.
             self.tasks
-                .spawn(async move { fences.learn(shelf).await.is_ok() });
+                .spawn(async move { fences.load(file_store).await.is_ok() });
         }
     }
 
@@ -449,7 +449,7 @@ async fn is_in_place(drive: Option<&Drive>) -> Result<bool, NodeError> {
     Ok(found.is_some_and(|it| it.identity.drive == drive.id))
 }
 
-pub(super) fn not_made(error: impl ToString) -> NodeError {
+pub(super) fn unusable_folder(error: impl ToString) -> NodeError {
     NodeError::NotMade(error.to_string())
 }
 

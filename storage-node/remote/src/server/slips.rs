@@ -12,21 +12,21 @@ use http::request::Parts;
 use http::{Method, Response};
 use http_body_util::{BodyExt as _, Limited};
 
-use super::answer::Answer;
+use super::answer::ResponseBody;
 use crate::frame::checksum;
 use crate::message::{
     Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, is_manifest_name, verify_manifest,
 };
 
 /// Answers a request for the `slips` or the `journal` of a drive, or for one of their files.
-pub(super) async fn answer<B>(
+pub(super) async fn handle<B>(
     store: Arc<LocalStore>,
     drive: DriveId,
     kind: &str,
     name: Option<&str>,
     head: &Parts,
     body: B,
-) -> Result<Response<Answer>, Failure>
+) -> Result<Response<ResponseBody>, Failure>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -52,7 +52,7 @@ where
             names.sort_unstable();
             names.truncate(NAMES_PER_PAGE);
         }
-        return Ok(Answer::json(&names));
+        return Ok(ResponseBody::json(&names));
     };
     if !is_valid {
         return Err(Failure::invalid(format!(
@@ -63,18 +63,18 @@ where
         &Method::GET => {
             let content = files.read(drive, name).await.map_err(failed)?;
             let pieces = [checksum(0, &content), content];
-            Ok(Response::new(pieces.into_iter().collect::<Answer>()))
+            Ok(Response::new(pieces.into_iter().collect::<ResponseBody>()))
         }
         &Method::PUT => {
             let body = Limited::new(body, MAX_MANIFEST_BYTES + 8).collect().await;
             let body = body.map_err(Failure::invalid)?.to_bytes();
             let content = verify_manifest(body).map_err(Failure::invalid)?;
             files.write(drive, name, content).await.map_err(failed)?;
-            Ok(Answer::done())
+            Ok(ResponseBody::done())
         }
         &Method::DELETE => {
             files.remove(drive, name).await.map_err(failed)?;
-            Ok(Answer::done())
+            Ok(ResponseBody::done())
         }
         method => Err(Failure::invalid(format!(
             "{file_kind}s do not support {method}"

@@ -27,8 +27,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use self::index::{Checksum, Found, Index};
-use super::answer::Answer;
+use self::index::{BlockState, Checksum, Index};
+use super::answer::ResponseBody;
 use crate::frame::{CHECKSUM_LEN, Frames};
 use crate::message::{Failure, SpoolUsage};
 use crate::spool::{CLAIMED, HERE, LONGEST_WAIT, Lookup, PENDING, Renewal};
@@ -115,7 +115,7 @@ impl Spool {
         &self,
         blob: BlobId,
         lookup: Lookup,
-    ) -> Result<Response<Answer>, Failure> {
+    ) -> Result<Response<ResponseBody>, Failure> {
         check(&lookup.blocks)?;
         let deadline = Instant::now()
             + if lookup.wait == Wait::ForFirst {
@@ -143,8 +143,8 @@ impl Spool {
                 .iter()
                 .zip(&block_states)
                 .filter_map(|(extent, block_states)| match block_states {
-                    Found::Stored(checksum) => Some((*extent, *checksum)),
-                    Found::Claimed | Found::Pending => None,
+                    BlockState::Stored(checksum) => Some((*extent, *checksum)),
+                    BlockState::Claimed | BlockState::Pending => None,
                 });
         let (stored, mut pieces, mut is_read) = (Vec::from_iter(stored), Vec::new(), true);
         if !stored.is_empty() {
@@ -159,9 +159,9 @@ impl Spool {
             }
         }
         let states = block_states.iter().map(|block_states| match block_states {
-            Found::Stored(_) if is_read => HERE,
-            Found::Claimed => CLAIMED,
-            Found::Stored(_) | Found::Pending => PENDING,
+            BlockState::Stored(_) if is_read => HERE,
+            BlockState::Claimed => CLAIMED,
+            BlockState::Stored(_) | BlockState::Pending => PENDING,
         });
         let states = Bytes::from_iter(states);
         self.count(&lookup.blocks, &states);
@@ -176,7 +176,7 @@ impl Spool {
         &self,
         blob: BlobId,
         body: RequestBody,
-    ) -> Result<Response<Answer>, Failure> {
+    ) -> Result<Response<ResponseBody>, Failure> {
         let mut frames = Frames::new(body);
         let list_len = frames.take(4).await.map_err(Failure::invalid)?.get_u32_le() as usize;
         let list = frames
@@ -213,7 +213,7 @@ impl Spool {
         }
         self.changed.notify_waiters();
         self.remove_files();
-        written.map(|()| Answer::done())
+        written.map(|()| ResponseBody::done())
     }
 
     async fn on_thread<T: Send + 'static>(

@@ -43,13 +43,13 @@ impl Batch {
     /// whole number of pages.
     pub(in crate::drive) fn add_put(
         &mut self,
-        place: DriveLocation,
+        origin: DriveLocation,
         header: &FragmentHeader,
         table: &[u64],
         payload: &[Bytes],
     ) -> u32 {
         let start = self.len();
-        self.add_head(|out| segment::encode_put_head(out, place, header, table));
+        self.add_head(|out| segment::encode_put_head(out, origin, header, table));
         let is_long = segment::is_long(header.len());
         if is_long {
             self.close_page();
@@ -70,12 +70,12 @@ impl Batch {
         (self.len() - start) as u32
     }
 
-    pub(super) fn add_tombstone(&mut self, place: DriveLocation, tombstone: &Tombstone) {
-        self.add_head(|out| segment::encode_tombstone(out, place, tombstone));
+    pub(super) fn add_tombstone(&mut self, origin: DriveLocation, tombstone: &Tombstone) {
+        self.add_head(|out| segment::encode_tombstone(out, origin, tombstone));
     }
 
-    pub(super) fn add_note(&mut self, place: DriveLocation, note: &FileNote) {
-        self.add_head(|out| segment::encode_note(out, place, note));
+    pub(super) fn add_note(&mut self, origin: DriveLocation, note: &FileNote) {
+        self.add_head(|out| segment::encode_note(out, origin, note));
     }
 
     /// Adds raw bytes that are not a record.

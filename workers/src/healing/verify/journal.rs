@@ -18,10 +18,10 @@ impl Run<'_> {
             return Ok(());
         }
         let mut checks: Vec<(DriveId, JournalCheck)> = Vec::new();
-        for shelf in (self.verifier.journal)() {
-            let drive = shelf.drive();
+        for file_store in (self.verifier.journal)() {
+            let drive = file_store.drive();
             // An unreadable drive is already reported in the list of drives.
-            if let Some(check) = self.read(shelf).await {
+            if let Some(check) = self.read(file_store).await {
                 checks.push((drive, check));
             }
             self.checkpoint().await?;
@@ -55,7 +55,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn read(&self, shelf: Arc<dyn FileStore>) -> Option<JournalCheck> {
+    async fn read(&self, file_store: Arc<dyn FileStore>) -> Option<JournalCheck> {
         let (pace, until_dropped) = match self.verifier.is_live {
             true => {
                 let (pace, guard) = CheckPace::beside_requests();
@@ -63,7 +63,7 @@ impl Run<'_> {
             }
             false => (CheckPace::default(), None),
         };
-        let reading = tokio::task::spawn_blocking(move || check(&*shelf, &pace).ok());
+        let reading = tokio::task::spawn_blocking(move || check(&*file_store, &pace).ok());
         let checks = tokio::select! {
             checks = reading => checks.ok().flatten(),
             () = self.stop.cancelled() => None,

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::{FAILURES, Link};
+use super::{Link, MAX_FAILED_POLLS};
 use crate::client::RemoteStore;
 use crate::server::AdvanceMark;
 
@@ -50,7 +50,7 @@ async fn send_batch<T: DeserializeOwned>(
     action: &str,
     batch: impl Serialize,
 ) -> Vec<T> {
-    let response = timeout(DEADLINE, link.tell(&format!("marks/{action}"), &batch)).await;
+    let response = timeout(DEADLINE, link.post_json(&format!("marks/{action}"), &batch)).await;
     response.ok().and_then(Result::ok).unwrap_or_default()
 }
 
@@ -65,7 +65,7 @@ impl MarkStore for NodeMarks {
     async fn advance(&self, drive: DriveId, from: Option<Mark>, to: Mark) -> io::Result<()> {
         let link = self.0.link(drive).map_err(io::Error::other)?;
         let (path, message) = (format!("drives/{drive}/mark"), AdvanceMark { from, to });
-        let response = timeout(DEADLINE, link.tell(&path, &message)).await?;
+        let response = timeout(DEADLINE, link.post_json(&path, &message)).await?;
         response.map_err(io::Error::other)
     }
 
@@ -99,9 +99,9 @@ impl MarkStore for NodeMarks {
 
     fn session(&self, drive: DriveId) -> Option<u64> {
         let link = self.0.link(drive).ok()?;
-        let state = link.seen.lock();
+        let state = link.poll_state.lock();
         let session = state.view.as_ref()?.session;
-        (state.failed < FAILURES).then_some(session)
+        (state.failed < MAX_FAILED_POLLS).then_some(session)
     }
 }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use holdfast_net::client::{Connector, DirectPool, QueuedConnector};
 use hyper_util::client::legacy::{Builder, Client};
 
-use crate::client::sent::Sent;
+use crate::client::sent::OutgoingBody;
 
-pub(super) type Pool = Client<QueuedConnector, Sent>;
+pub(super) type Pool = Client<QueuedConnector, OutgoingBody>;
 
 /// The connection pools for one node.
 pub(super) struct Pools {

@@ -4,7 +4,7 @@ use async_recursion::async_recursion as boxed;
 use holdfast_net::peers::CertificateStatus;
 use tokio::time::timeout;
 
-use super::{LOOK_DEADLINE, Link, Unreached};
+use super::{Link, POLL_TIMEOUT, Unreached};
 use crate::client::{Member, RemoteStore};
 
 impl RemoteStore {
@@ -20,8 +20,8 @@ impl RemoteStore {
     #[boxed]
     pub async fn certificate_chain(&self, node: &Member) -> Result<String, Unreached> {
         let link = Link::new(node, &self.shared.peers.for_renewal());
-        let read = timeout(LOOK_DEADLINE, link.read_json("certificate")).await;
-        read.map_err(|_| link.timed_out(LOOK_DEADLINE))?
+        let read = timeout(POLL_TIMEOUT, link.read_json("certificate")).await;
+        read.map_err(|_| link.timed_out(POLL_TIMEOUT))?
     }
 
     /// Gives a node its renewed chain.
@@ -31,7 +31,7 @@ impl RemoteStore {
     #[boxed]
     pub async fn send_renewal(&self, node: &Member, chain: &str) -> Result<(), Unreached> {
         let link = Link::new(node, &self.shared.peers.for_renewal());
-        let sent = timeout(LOOK_DEADLINE, link.tell("certificate", &chain)).await;
-        sent.map_err(|_| link.timed_out(LOOK_DEADLINE))?
+        let sent = timeout(POLL_TIMEOUT, link.post_json("certificate", &chain)).await;
+        sent.map_err(|_| link.timed_out(POLL_TIMEOUT))?
     }
 }

@@ -7,14 +7,14 @@ use super::*;
 
 const NAME: &str = "backup-0123456789abcdef0123456789abcdef";
 
-fn put(shelf: &dyn FileStore, name: &str, bytes: &[u8]) -> std::io::Result<()> {
-    let mut file = shelf.create()?;
+fn put(file_store: &dyn FileStore, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+    let mut file = file_store.create()?;
     file.append(bytes)?;
     file.publish(name)
 }
 
-fn get(shelf: &dyn FileStore, name: &str) -> std::io::Result<Vec<u8>> {
-    let file = shelf.open(name)?;
+fn get(file_store: &dyn FileStore, name: &str) -> std::io::Result<Vec<u8>> {
+    let file = file_store.open(name)?;
     let mut bytes = vec![0; file.len_bytes()? as usize + 9];
     let read = file.read_at(&mut bytes, 0)?;
     bytes.truncate(read);
@@ -30,13 +30,13 @@ async fn slips_are_kept_on_the_drives_of_nodes() {
     assert_eq!(shelves.len(), 2);
     let slip = vec![7; 5 << 20];
     let used = tokio::task::spawn_blocking(move || {
-        let shelf = &*shelves[0];
-        assert_eq!(shelf.list().unwrap(), [""; 0]);
-        put(shelf, NAME, &slip).unwrap();
-        let again = put(shelf, NAME, b"other").unwrap_err();
+        let file_store = &*shelves[0];
+        assert_eq!(file_store.list().unwrap(), [""; 0]);
+        put(file_store, NAME, &slip).unwrap();
+        let again = put(file_store, NAME, b"other").unwrap_err();
         assert_eq!(again.kind(), std::io::ErrorKind::AlreadyExists);
-        assert_eq!(shelf.list().unwrap(), [NAME]);
-        assert!(get(shelf, NAME).unwrap() == slip);
+        assert_eq!(file_store.list().unwrap(), [NAME]);
+        assert!(get(file_store, NAME).unwrap() == slip);
         assert_eq!(shelves[1].list().unwrap(), [""; 0]);
         for name in [
             "..",
@@ -45,13 +45,13 @@ async fn slips_are_kept_on_the_drives_of_nodes() {
             "..%2Fholdfast-drive",
             "backup-/../../holdfast-drive",
         ] {
-            assert!(put(shelf, name, b"x").is_err(), "{name}");
-            assert!(get(shelf, name).is_err(), "{name}");
-            assert!(shelf.remove(name).is_err(), "{name}");
+            assert!(put(file_store, name, b"x").is_err(), "{name}");
+            assert!(get(file_store, name).is_err(), "{name}");
+            assert!(file_store.remove(name).is_err(), "{name}");
         }
-        shelf.remove(NAME).unwrap();
-        shelf.remove(NAME).unwrap();
-        let gone = get(shelf, NAME).unwrap_err();
+        file_store.remove(NAME).unwrap();
+        file_store.remove(NAME).unwrap();
+        let gone = get(file_store, NAME).unwrap_err();
         assert_eq!(gone.kind(), std::io::ErrorKind::NotFound);
         shelves
     });

@@ -35,7 +35,7 @@ pub(super) type Checksum = [u8; CHECKSUM_LEN];
 
 /// The state of one block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum BlockState {
     Stored(Checksum),
     Claimed,
     Pending,
@@ -148,7 +148,7 @@ impl Index {
         blob: BlobId,
         lookup: &Lookup,
         now: Instant,
-    ) -> Option<(PathBuf, Vec<Found>)> {
+    ) -> Option<(PathBuf, Vec<BlockState>)> {
         let file = self.file_of(blob, lookup.blocks[0], now)?;
         let chunk = self.chunks.get_mut(&(blob, lookup.blocks[0].chunk()))?;
         chunk
@@ -156,14 +156,14 @@ impl Index {
             .retain(|it| self.claims.get(&it.1).is_some_and(|until| *until > now));
         let find = |block: &Extent| {
             if let Some((_, checksum)) = chunk.stored.iter().find(|it| it.0 == *block) {
-                return Found::Stored(*checksum);
+                return BlockState::Stored(*checksum);
             }
             if chunk.claimed.iter().any(|it| it.0 == *block) {
-                return Found::Pending;
+                return BlockState::Pending;
             }
             chunk.claimed.push((*block, lookup.claim));
             self.claims.insert(lookup.claim, now + CLAIM_TIMEOUT);
-            Found::Claimed
+            BlockState::Claimed
         };
         Some((file, lookup.blocks.iter().map(find).collect()))
     }
@@ -297,7 +297,7 @@ mod tests {
         BlobId::from_bytes([number; 16])
     }
 
-    fn find(index: &mut Index, number: u8, claim: u64, now: Instant) -> Found {
+    fn find(index: &mut Index, number: u8, claim: u64, now: Instant) -> BlockState {
         let lookup = Lookup {
             claim,
             blocks: vec![BLOCK],
@@ -315,7 +315,7 @@ mod tests {
     fn one_waiter_inherits_a_claim_that_is_not_renewed() {
         let start = Instant::now();
         let (mut index, at) = (index(start), |ms| start + Duration::from_millis(ms));
-        assert_eq!(find(&mut index, 1, 10, at(0)), Found::Claimed);
+        assert_eq!(find(&mut index, 1, 10, at(0)), BlockState::Claimed);
         index.renew(
             &Renewal {
                 held: vec![10],
@@ -323,9 +323,9 @@ mod tests {
             },
             at(1500),
         );
-        assert_eq!(find(&mut index, 1, 11, at(3000)), Found::Pending);
-        assert_eq!(find(&mut index, 1, 12, at(3500)), Found::Claimed);
-        assert_eq!(find(&mut index, 1, 13, at(3500)), Found::Pending);
+        assert_eq!(find(&mut index, 1, 11, at(3000)), BlockState::Pending);
+        assert_eq!(find(&mut index, 1, 12, at(3500)), BlockState::Claimed);
+        assert_eq!(find(&mut index, 1, 13, at(3500)), BlockState::Pending);
         index.renew(
             &Renewal {
                 ended: vec![12],
@@ -333,9 +333,9 @@ mod tests {
             },
             at(3600),
         );
-        assert_eq!(find(&mut index, 1, 14, at(3600)), Found::Claimed);
+        assert_eq!(find(&mut index, 1, 14, at(3600)), BlockState::Claimed);
         store(&mut index, 1, at(3700));
-        assert_eq!(find(&mut index, 1, 15, at(3700)), Found::Stored(SUM));
+        assert_eq!(find(&mut index, 1, 15, at(3700)), BlockState::Stored(SUM));
     }
 
     #[test]
@@ -350,7 +350,11 @@ mod tests {
         let found = [1, 2, 3].map(|number| find(&mut index, number, 11, at(5)));
         assert_eq!(
             found,
-            [Found::Stored(SUM), Found::Claimed, Found::Stored(SUM)]
+            [
+                BlockState::Stored(SUM),
+                BlockState::Claimed,
+                BlockState::Stored(SUM)
+            ]
         );
     }
 
@@ -369,7 +373,7 @@ mod tests {
         );
         assert_eq!(
             find(&mut index, 1, 10, start + RELEASE_DELAY / 2),
-            Found::Stored(SUM)
+            BlockState::Stored(SUM)
         );
         index.maintain(&drive(40_000), start + RELEASE_DELAY);
         assert_eq!(index.bytes, 800);
