@@ -1,5 +1,9 @@
-//! The entry point of the data path, with the state shared by all puts, gets and rebuilds of a
-//! process.
+//! [`Blobs`], the entry point of the data path, with the state shared by all puts, gets and
+//! rebuilds of a process.
+//!
+//! A *blob* is the stored body of one PUT or part. The methods that write and read blobs are in
+//! `put.rs`, `get.rs` and `rebuild.rs`. This file creates the handle, and clones of it that behave
+//! differently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +70,8 @@ pub struct Blobs {
     pub(crate) shared: Arc<Shared>,
     /// The client to which this clone's memory is charged.
     pub(crate) sharer: Sharer,
-    /// The lease generation under which fragments are moved and deleted.
+    /// The generation of the lease under which fragments are moved and deleted. Drives refuse the
+    /// deletes of an earlier lease holder.
     pub(crate) generation: Option<u64>,
     /// See [`Blobs::for_region_copies`].
     pub(crate) copies_regions: bool,
@@ -202,8 +207,8 @@ impl Blobs {
     }
 
     /// Returns a clone whose rebuilds are throttled while clients of this process keep reading. A
-    /// throttled rebuild uses short runs, and after each run sleeps `rest_factor` times as long as
-    /// the run took. A factor of 0 disables throttling.
+    /// throttled rebuild reads few stripes at a time (a *run*), and after each run sleeps
+    /// `rest_factor` times as long as the run took. A factor of 0 disables throttling.
     #[must_use]
     pub fn yielding(&self, rest_factor: u32) -> Self {
         Self {

@@ -52,7 +52,7 @@ pub struct FragmentReport {
     pub damage: Damage,
 }
 
-/// Receives reports of damaged fragments.
+/// Receives reports of damaged fragments, which the gateway records as debts (pending repairs).
 ///
 /// It is called from the data path and must return immediately. It may drop reports under load,
 /// because scrubbing finds the same damage. A fragment may have moved during the read, so compare

@@ -3,13 +3,13 @@
 //! Consecutive stripes are read together as a *run*, and a few runs are read ahead of the consumer.
 //! Each run has its own task, so reading continues while data is sent to the client. The first of
 //! several runs is a single stripe, and its first block is sent without waiting for the others.
-//! `run.rs` handles blocks that can't be read.
+//! `get/run.rs` handles blocks that can't be read.
 //!
 //! Internal reads reserve the memory for their read-ahead once. For a client's download, the memory
 //! adapts to the client's speed: see `get/download.rs`. Both kinds read further ahead from far
-//! (high-latency) drives, using spare memory: see `route.rs`. Blocks from another region are shared
-//! between this region's readers: see `get/spooled.rs`. Hard disks prefetch longer windows into
-//! their page cache: see `get/prefetch.rs`.
+//! (high-latency) drives, using spare memory: see `get/congestion.rs`. Blocks from another region
+//! are shared between this region's readers: see `get/spooled.rs`. Hard disks prefetch longer
+//! windows into their page cache: see `get/prefetch.rs`.
 
 mod client;
 pub(crate) mod congestion;

@@ -7,10 +7,10 @@
 //! added at any time. No drive gets two fragments of a blob.
 //!
 //! The layout is never reduced. A fragment without a drive becomes a debt (a pending repair). With
-//! fewer drives than the write rule needs, placement fails with an explanation.
+//! fewer drives than the *write rule* needs (`put/quorum.rs`), placement fails with an explanation.
 //!
-//! Only drives of the blob's pool are considered. In a large pool, a placement group replaces the
-//! random choice (`groups.rs`).
+//! Only drives of the blob's *pool* (the drives of one class in one region) are considered. In a
+//! large pool, a placement group replaces the random choice (`groups.rs`).
 
 use std::collections::HashMap;
 use std::fmt;

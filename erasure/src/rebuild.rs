@@ -1,7 +1,8 @@
 //! Rebuilds fragments on target drives from any `k` other fragments of the blob.
 //!
-//! It reads, verifies and hedges like a get (`run.rs`), one run of stripes at a time, so a blob of
-//! any length needs only the memory of one run. The fragments being rebuilt are never read.
+//! It reads, verifies and hedges like a get (`get/run.rs`), one *run* of consecutive stripes at a
+//! time, so a blob of any length needs only the memory of one run. The fragments being rebuilt are
+//! never read.
 
 mod background;
 pub(crate) mod check;

@@ -1,4 +1,8 @@
 //! The state that the gets of one download share, so that its read-ahead continues from one part into the next.
+//!
+//! A *get* reads one blob, so a download of a multipart object is a series of gets. The caller
+//! *announces* the later ones in advance. A *run* is a group of consecutive stripes that are read
+//! together, and a *flow* is the download's share of a link to far drives.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,10 +1,11 @@
 //! Congestion control for reads from far (high-latency) drives. All reads of a process from one
 //! region share a *route*.
 //!
-//! A call waits here until it fits into the route's window of bytes in flight (`congestion/window.rs`).
-//! The queue for a saturated link therefore forms in this process, where it delays no other traffic
-//! and counts towards no timeout. Waiting calls are admitted by self-clocked fair queueing, so each
-//! [`Flow`] gets the same share of the bytes, however far it reads ahead.
+//! A *call* is one read request to a drive. It waits here until it fits into the route's window of
+//! bytes in flight (`congestion/window.rs`). The queue for a saturated link therefore forms in this
+//! process, where it delays no other traffic and counts towards no timeout. Waiting calls are
+//! admitted by self-clocked fair queueing, so each [`Flow`] gets the same share of the bytes,
+//! however far it reads ahead.
 
 mod flow;
 mod window;

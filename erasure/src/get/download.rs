@@ -1,13 +1,14 @@
 //! Manages the memory of a download, whose client may be slow or may pause.
 //!
-//! A download reserves no memory. It reads ahead only with spare memory, one run at a time, and
-//! only while its client is not slow. Otherwise it reads one block (a *piece*) on demand, and holds
-//! a share of the budget only during that read. Between two blocks, the runs are parked where their
-//! own tasks can drop them, because a paused client does not poll the stream.
+//! A download reserves no memory. It reads ahead only with spare memory, one *run* (a group of
+//! consecutive stripes) at a time, and only while its client is not slow. Otherwise it reads one
+//! block (a *piece*) on demand, and holds a share of the budget only during that read. Between two
+//! blocks, the runs are parked where their own tasks can drop them, because a paused client does
+//! not poll the stream.
 //!
 //! A slow client therefore holds no share, and every download that waits for memory eventually gets
-//! it. With far drives, even a slow client may need read-ahead. It gets as much as it consumes in a
-//! few round trips.
+//! it. With *far* (high-latency) drives, even a slow client may need read-ahead. It gets as much as
+//! it consumes in a few round trips.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -99,7 +100,7 @@ pub(super) struct Download {
 /// The memory of one run that is read ahead.
 pub(super) struct Spare {
     _share: Share,
-    /// A share of [`TRIAL_BYTES`], held while the client's speed is unknown.
+    /// A share of the trial budget ([`TRIAL_BYTES`]), held while the client's speed is unknown.
     _trial: Option<Share>,
 }
 

@@ -1,5 +1,9 @@
 //! A get in progress. It holds the runs (groups of stripes read together) and decides when to start
 //! the next one.
+//!
+//! An internal read reserves the memory for its runs at the start. A client's download takes spare
+//! memory for each run, and *parks* its runs between two blocks so that they can be dropped
+//! (`download.rs`). *Far* drives are those behind a high-latency link.
 
 use std::collections::VecDeque;
 use std::ops::Range;

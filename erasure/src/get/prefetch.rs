@@ -2,8 +2,9 @@
 //! fragment.
 //!
 //! A hard disk seek costs as much as reading 1.4 MB. Without windows, a slow client would cause one
-//! seek per block. A run waits until its window is loaded, and holds no drive thread meanwhile.
-//! Reads of cached blocks therefore never queue behind seeks.
+//! seek per block. A *run* (a group of stripes that are read together) waits until its window is
+//! loaded, and holds no drive thread meanwhile. Reads of cached blocks therefore never queue behind
+//! seeks.
 //!
 //! A window is only a hint. Errors are left for the runs to handle, and a run does not wait for a
 //! late drive. Windows never extend beyond the requested range. They are skipped while the drives

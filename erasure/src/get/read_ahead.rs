@@ -1,5 +1,8 @@
 //! Decides how many stripes are read together as a run, how far to read ahead, and how much memory
 //! that needs.
+//!
+//! A *call* is one read request to a drive. Calls to *far* (high-latency) drives share a *route*,
+//! whose *window* limits their bytes in flight (`congestion.rs`).
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Tracks a process's running reads, so that the sweep does not delete data that they still need.
+//! Tracks a process's running reads, so that garbage collection does not delete data that they
+//! still need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! The state of one read: the blob's location, and what the read has learned about its fragments.
+//!
+//! The read's *runs* (groups of consecutive stripes) share this state, so that a fragment that one
+//! finds missing is not requested by the others. A *call* is one request to a drive. It is *hedged*
+//! when it is late: other fragments are requested as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;

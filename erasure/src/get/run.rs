@@ -2,13 +2,13 @@
 //! failures.
 //!
 //! Each wanted block is requested from its own drive, with consecutive blocks of a fragment in one
-//! call. The exception is when rebuilding it causes less traffic between zones: see
+//! *call*. The exception is when rebuilding it causes less traffic between zones: see
 //! `run/sources.rs`.
 //!
-//! A block that is missing, corrupt, late or on a suspect drive is rebuilt from any `k` other
-//! blocks of its stripe, which are requested only then. A late read is hedged, not cancelled, and
-//! the first result wins. Before a read fails for lack of blocks, all blocks are requested again:
-//! see `run/again.rs`.
+//! A block that is missing, corrupt, late or on a *suspect* drive (one that recently failed) is
+//! rebuilt from any `k` other blocks of its stripe, which are requested only then. A late read is
+//! hedged, not cancelled, and the first result wins. Before a read fails for lack of blocks, all
+//! blocks are requested again: see `run/retry.rs`.
 //!
 //! Memory: at most `k + m` blocks for each stripe of the run.
 

@@ -1,5 +1,8 @@
 //! Reads a run of stripes in its own task, so that reading continues while data is sent to the
 //! client.
+//!
+//! A *run* is a group of consecutive stripes. *Far* drives are behind a high-latency link, and a
+//! *piece* is the single block that a slow client reads without read-ahead.
 
 use std::ops::Range;
 use std::pin::pin;

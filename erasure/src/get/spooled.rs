@@ -1,5 +1,5 @@
-//! Reads a run of another region's blob through this region's block cache, the
-//! [spool](holdfast_types::spool).
+//! Reads a *run* (consecutive stripes) of another region's blob through this region's block cache,
+//! the [spool](holdfast_types::spool).
 //!
 //! A cached block is served from the spool. Otherwise the run claims the block and reads it from
 //! its drives, or waits for the reader that has already claimed it. A run fetches its claimed

@@ -1,4 +1,5 @@
-//! Placement groups: in a large pool, writes choose among a bounded number of drive sets.
+//! Placement groups: in a large *pool* (the drives of one class in a region), writes choose among a
+//! bounded number of drive sets.
 //!
 //! The metadata indexes placements by their set of drives, and the census (the count of blobs at
 //! risk) reads every set. With a free choice, nearly every blob of a large pool would have its own

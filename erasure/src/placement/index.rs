@@ -6,6 +6,9 @@
 //! drive's suitability only after drawing it. If it can't quickly find a complete plan, because
 //! drives are too few, full or suspect, it gives up and the caller falls back to `place`.
 //! [`DriveIndex::of_group`] does the same for a placement group.
+//!
+//! A *pool* is the drives of one class in a region, and a *placement group* is a fixed ranking of
+//! them (`groups.rs`).
 
 use std::collections::HashMap;
 use std::sync::Arc;

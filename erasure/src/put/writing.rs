@@ -1,4 +1,10 @@
 //! Tracks the fragments of one put, from the first block to the receipt.
+//!
+//! Each fragment is open, committing, durable or lost. The *write rule* (`quorum.rs`) says which
+//! sets of durable fragments suffice. A lost fragment is restarted on a spare drive while its
+//! blocks are still in memory (`replace`), or is recomputed at the end (`late_recovery`). Otherwise
+//! the receipt lists it as a *debt*, which repair writes later. A *stray* is a leftover copy on a
+//! drive that was given up. A *suspect* drive has recently failed and gets shorter timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;

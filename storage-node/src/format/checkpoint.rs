@@ -11,6 +11,8 @@
 //! count, then for each file that is being created or removed: its key (7)
 //! CRC-64 of all preceding bytes
 //! ```
+//!
+//! A *run* is a sorted file of index entries, and a *segment* is a file of the drive's log.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! One reader on a route: its position in the fair queue, and the rate at which it consumes bytes.
+//! A *flow* is one reader's use of a *route*, the shared path to a region's far (high-latency)
+//! drives. It tracks the reader's position in the route's fair queue, and the rate at which it
+//! consumes bytes. A *call* is one read request to a drive.
 
 use std::sync::Arc;
 use std::time::Duration;

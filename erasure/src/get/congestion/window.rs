@@ -1,13 +1,15 @@
-//! The limit on a route's bytes in flight: its measured rate times a duration called the *horizon*.
+//! The congestion window of a *route*, which carries all read requests (*calls*) of this process to
+//! one far region. The window limits the bytes in flight to the measured rate times a duration
+//! called the *horizon*.
 //!
 //! The rate is the highest recent delivery rate, sampled as in BBR. On a saturated link, a call
 //! takes one horizon. The horizon should therefore be only slightly longer than a call takes on an
 //! idle link.
 //!
 //! A call's duration does not reveal queueing, because it includes handshakes, TCP slow start,
-//! packet loss and disk time. The status requests to the nodes include none of these. The horizon
-//! therefore grows until status requests show a queueing delay. It is then cut by that delay, which
-//! drains the queue.
+//! packet loss and disk time. The status requests that each node gets every second include none of
+//! these. The horizon therefore grows until status requests show a queueing delay. It is then cut
+//! by that delay, which drains the queue.
 //!
 //! Busy CPUs delay status requests too. On a fast link, their delay therefore counts only up to the
 //! delay of the fastest recent call.

@@ -1,5 +1,6 @@
-//! A call to a far drive. It first waits for its turn on the route, and only the time after that
-//! counts as the drive's latency.
+//! A read request (*call*) to a far, high-latency drive. It first waits for its turn on the
+//! *route*, the congestion window that such calls share, and only the time after that counts as the
+//! drive's latency.
 //!
 //! It runs in its own task, so that a reader that is not polled for a while neither blocks the
 //! route nor distorts its measurements.

@@ -1,4 +1,6 @@
 //! Rebuilds failed or late blocks from other blocks of their stripe.
+//!
+//! This is the degraded path of a read. A *row* is one stripe of the run that is being read.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@
 
 use crate::put::quorum::FragmentSet;
 
-/// Returns the blocks to request in order to obtain `wanted`. `well` are the blocks on healthy
+/// Returns the blocks to request in order to obtain `wanted`. `healthy` are the blocks on healthy
 /// drives, and `near` are those in this process's zone.
 pub(crate) fn sources(
     wanted: FragmentSet,

@@ -7,6 +7,9 @@
 //!
 //! A zone can therefore gain or lose at most one fragment of each blob. Summing over all blobs
 //! gives the minimum and maximum bytes that the zone can hold.
+//!
+//! Rebalancing (`balance.rs`) uses this to keep its moves from concentrating a blob in one zone or
+//! node.
 
 use super::tree::DriveTree;
 

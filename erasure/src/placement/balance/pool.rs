@@ -1,4 +1,6 @@
-//! Rebalancing within one pool. The methods are documented on [`DriveUsage`](super::DriveUsage) and
+//! Rebalancing within one *pool*, the drives of one class in a region. A drive's *share* is the
+//! number of bytes that it should hold, and the drive is *far* if it deviates from that by 10 % or
+//! more. The methods are documented on [`DriveUsage`](super::DriveUsage) and
 //! [`BalancePlan`](super::BalancePlan).
 
 use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};

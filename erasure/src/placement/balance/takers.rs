@@ -41,8 +41,8 @@ impl TargetIndex {
         exchange(&mut self.zones, zone, old, new);
     }
 
-    /// Returns the first drive that ranks below `limit`, is allowed by `ways`, and satisfies
-    /// `fits`.
+    /// Returns the first drive that ranks below `limit`, is among the `allowed` moves, and
+    /// satisfies `fits`.
     pub(super) fn first(
         &self,
         ways: &AllowedMoves<'_>,

@@ -1,4 +1,7 @@
 //! Builds the result of a put: the receipt or the quorum error.
+//!
+//! The receipt lists the durable fragments, and the missing ones as *debts* for repair. *Strays*
+//! are leftover copies on drives that the put gave up.
 
 use holdfast_types::{DriveId, FragmentId, Placement};
 

@@ -1,10 +1,11 @@
-//! Rebuilds fragments whose drives failed too late for a spare, before the put returns.
+//! A put's last resort: recomputes fragments whose drives failed too late for a spare, before the
+//! put returns. Repair does not use this module: its rebuild is `erasure/src/rebuild.rs`.
 //!
-//! When a whole zone fails, running uploads lose more fragments than the write rule allows, and
-//! their earlier stripes are no longer in memory. Once the body has ended and `k` fragments are
-//! durable, however, the missing fragments can be rebuilt from those, as in a repair. That reads
-//! the whole blob, so it is done only if the put would otherwise fail. If no drives can take the
-//! missing fragments, the put fails as soon as that is known.
+//! When a whole zone fails, running uploads lose more fragments than the *write rule* (`quorum.rs`)
+//! allows, and their earlier stripes are no longer in memory. Once the body has ended and `k`
+//! fragments are durable, however, the missing fragments can be rebuilt from those, as in a repair.
+//! That reads the whole blob, so it is done only if the put would otherwise fail. If no drives can
+//! take the missing fragments, the put fails as soon as that is known.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
