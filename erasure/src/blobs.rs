@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use crate::activity::Activity;
 use crate::budget::{Budget, Sharer};
 use crate::coder::Coder;
-use crate::counters::{Counters, Counting};
+use crate::counters::{Counters, LiveCounters};
 use crate::failure::DebtObserver;
 use crate::get::congestion::Routes;
 use crate::get::readers::Readers;
@@ -97,7 +97,7 @@ pub(crate) struct Shared {
     pub(crate) routes: Routes,
     pub(crate) slow_drives: SlowDrives,
     pub(crate) drive_index: DriveIndexCache,
-    pub(crate) counting: Counting,
+    pub(crate) counters: LiveCounters,
     pub(crate) observer: Arc<dyn DebtObserver>,
     pub(crate) rng: Mutex<StdRng>,
     readers: Readers,
@@ -148,7 +148,7 @@ impl Blobs {
             routes: Routes::default(),
             slow_drives: SlowDrives::default(),
             drive_index: DriveIndexCache::default(),
-            counting: Counting::default(),
+            counters: LiveCounters::default(),
             observer,
             rng: Mutex::new(rng),
             readers: Readers::default(),
@@ -219,9 +219,9 @@ impl Blobs {
 
     /// Returns the store for a put. Uploads and region copies use the variant that tolerates long
     /// pauses, because at 1 KiB/s a stripe takes eight minutes.
-    pub(crate) fn store_for_puts(&self, others: SpareDrives) -> Arc<dyn FragmentStore> {
+    pub(crate) fn store_for_puts(&self, spares: SpareDrives) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
-        let is_upload = others == SpareDrives::Allowed;
+        let is_upload = spares == SpareDrives::Allowed;
         let slow = (is_upload || self.copies_regions).then(|| store.for_slow_writes());
         slow.flatten().unwrap_or_else(|| Arc::clone(store))
     }
@@ -230,13 +230,13 @@ impl Blobs {
     /// generation if there is one.
     pub(crate) fn store(&self) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
-        let under = self.generation.and_then(|it| store.under(it));
-        under.unwrap_or_else(|| Arc::clone(store))
+        let fenced = self.generation.and_then(|it| store.under(it));
+        fenced.unwrap_or_else(|| Arc::clone(store))
     }
 
     /// Returns the counters since the process started, for metrics.
     pub fn counters(&self) -> Counters {
-        self.shared.counting.read()
+        self.shared.counters.read()
     }
 
     /// Returns the registry of whole-object reads in progress.

@@ -108,7 +108,7 @@ struct Queue {
     sharers: HashMap<Sharer, Account>,
     /// Requests that were granted a share and have not claimed it yet.
     unclaimed: HashSet<u64>,
-    asked: u64,
+    next_number: u64,
     /// The time at which the oldest waiter began to wait.
     waited_since: Option<Instant>,
 }
@@ -137,7 +137,7 @@ struct Waiter {
     stage: Stage,
     since: Instant,
     /// Signals the grant. Dropped without sending if the waiter is evicted.
-    given: oneshot::Sender<()>,
+    granted: oneshot::Sender<()>,
 }
 
 /// A request's part of the budget, which is released on drop.
@@ -209,11 +209,11 @@ impl Budget {
             Stage::New => MAX_WAIT,
             Stage::Begun => CONTINUED_WAIT,
         };
-        let (place, given) = self.shared.enter(sharer, units, stage).ok_or(busy)?;
-        match tokio::time::timeout(max_wait, given).await {
-            Ok(Ok(())) => Ok(place.claim()),
-            Ok(Err(_gave_way)) => Err(busy),
-            Err(_too_long) => Err(busy),
+        let (entry, granted) = self.shared.enter(sharer, units, stage).ok_or(busy)?;
+        match tokio::time::timeout(max_wait, granted).await {
+            Ok(Ok(())) => Ok(entry.claim()),
+            Ok(Err(_evicted)) => Err(busy),
+            Err(_timed_out) => Err(busy),
         }
     }
 
@@ -287,30 +287,30 @@ impl Shared {
         stage: Stage,
     ) -> Option<(QueueEntry, oneshot::Receiver<()>)> {
         let mut queue = self.queue.lock();
-        if stage == Stage::New && queue.waiting >= MAX_WAITING && !queue.make_room_for(sharer) {
+        if stage == Stage::New && queue.waiting >= MAX_WAITING && !queue.evict_for(sharer) {
             return None;
         }
-        let (give, given) = oneshot::channel();
-        let number = queue.asked;
-        queue.asked += 1;
+        let (grant, granted) = oneshot::channel();
+        let number = queue.next_number;
+        queue.next_number += 1;
         let waiter = Waiter {
             number,
             units,
             stage,
             since: Instant::now(),
-            given: give,
+            granted: grant,
         };
         let account = queue.sharers.entry(sharer).or_default();
         account.waiting.push_back(waiter);
         queue.waiting += 1;
         self.serve(&mut queue);
-        let place = QueueEntry {
+        let entry = QueueEntry {
             shared: Arc::clone(self),
             sharer,
             units,
             number,
         };
-        Some((place, given))
+        Some((entry, granted))
     }
 
     /// Grants free memory to waiting requests.
@@ -328,13 +328,13 @@ impl Shared {
             queue.waiting -= 1;
             queue.unclaimed.insert(waiter.number);
             // If the request was cancelled meanwhile, dropping its `QueueEntry` releases the share.
-            let _gone = waiter.given.send(());
+            let _cancelled = waiter.granted.send(());
         }
         queue.waited_since = queue.oldest_wait();
         self.waiting.store(queue.waiting, Ordering::Relaxed);
     }
 
-    fn give_back(&self, queue: &mut Queue, sharer: Sharer, units: u64) {
+    fn release(&self, queue: &mut Queue, sharer: Sharer, units: u64) {
         queue.used -= units;
         if let Some(account) = queue.sharers.get_mut(&sharer) {
             account.held -= units;
@@ -388,21 +388,24 @@ impl Queue {
 
     /// Evicts the newest request of the sharer with the most waiters, if it has at least two more
     /// than `sharer`. Returns whether a request was evicted.
-    fn make_room_for(&mut self, sharer: Sharer) -> bool {
+    fn evict_for(&mut self, sharer: Sharer) -> bool {
         let own = self.sharers.get(&sharer).map_or(0, |it| it.waiting.len());
-        let most = self.sharers.values_mut().max_by_key(|it| it.waiting.len());
-        let gave_way = most
-            .filter(|most| most.waiting.len() > own + 1)
-            .and_then(|most| {
-                let newest = most.waiting.iter().rposition(|it| it.stage == Stage::New)?;
-                most.waiting.remove(newest)
+        let longest = self.sharers.values_mut().max_by_key(|it| it.waiting.len());
+        let evicted = longest
+            .filter(|longest| longest.waiting.len() > own + 1)
+            .and_then(|longest| {
+                let newest = longest
+                    .waiting
+                    .iter()
+                    .rposition(|it| it.stage == Stage::New)?;
+                longest.waiting.remove(newest)
             });
-        self.waiting -= usize::from(gave_way.is_some());
-        gave_way.is_some()
+        self.waiting -= usize::from(evicted.is_some());
+        evicted.is_some()
     }
 
     /// Removes a sharer's account if it holds no memory and has no waiters.
-    fn tidy(&mut self, sharer: Sharer) {
+    fn remove_if_idle(&mut self, sharer: Sharer) {
         if let Some(account) = self.sharers.get(&sharer)
             && account.held == 0
             && account.waiting.is_empty()
@@ -436,7 +439,7 @@ impl Drop for QueueEntry {
     fn drop(&mut self) {
         let mut queue = self.shared.queue.lock();
         if queue.unclaimed.remove(&self.number) {
-            self.shared.give_back(&mut queue, self.sharer, self.units);
+            self.shared.release(&mut queue, self.sharer, self.units);
         } else if let Some(account) = queue.sharers.get_mut(&self.sharer)
             && let Ok(at) = account
                 .waiting
@@ -445,7 +448,7 @@ impl Drop for QueueEntry {
             account.waiting.remove(at);
             queue.waiting -= 1;
         }
-        queue.tidy(self.sharer);
+        queue.remove_if_idle(self.sharer);
         self.shared.serve(&mut queue);
     }
 }
@@ -458,7 +461,7 @@ impl Share {
         queue.used += units;
         queue.sharers.entry(self.sharer).or_default().held += units;
         let before = std::mem::replace(&mut self.units, units);
-        self.shared.give_back(&mut queue, self.sharer, before);
+        self.shared.release(&mut queue, self.sharer, before);
         self.shared.serve(&mut queue);
     }
 }
@@ -466,8 +469,8 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         let mut queue = self.shared.queue.lock();
-        self.shared.give_back(&mut queue, self.sharer, self.units);
-        queue.tidy(self.sharer);
+        self.shared.release(&mut queue, self.sharer, self.units);
+        queue.remove_if_idle(self.sharer);
         self.shared.serve(&mut queue);
     }
 }

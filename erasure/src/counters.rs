@@ -12,11 +12,11 @@ macro_rules! counters {
 
         /// The live, atomic counters.
         #[derive(Debug, Default)]
-        pub(crate) struct Counting {
+        pub(crate) struct LiveCounters {
             $(pub(crate) $name: Count,)*
         }
 
-        impl Counting {
+        impl LiveCounters {
             pub(crate) fn read(&self) -> Counters {
                 Counters { $($name: self.$name.0.load(Ordering::Relaxed),)* }
             }

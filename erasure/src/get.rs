@@ -33,7 +33,7 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use holdfast_types::BlobLocation;
 
-use self::open::Open;
+use self::open::OpenGet;
 use crate::blobs::Blobs;
 use crate::budget::{Budget, Busy, Share, Sharer};
 use crate::failure::{FragmentFailure, Reasons};
@@ -125,11 +125,11 @@ impl Blobs {
         let state = (start, self.client.clone());
         Box::pin(stream::unfold(state, |(reader, client)| async move {
             if let Some(client) = &client {
-                client.speed.asked();
+                client.speed.record_block_requested();
             }
             let (item, reader) = reader.step(client.as_deref()).await?;
             if let (Some(client), Ok(block)) = (&client, &item) {
-                client.speed.handed(block.len());
+                client.speed.record_block_sent(block.len());
             }
             Some((item, (reader, client)))
         }))
@@ -151,7 +151,7 @@ enum Reader {
         range: Range<u64>,
         begun: Begun,
     },
-    Open(Box<Open>),
+    OpenGet(Box<OpenGet>),
     End,
 }
 
@@ -163,19 +163,19 @@ impl Reader {
                 location,
                 range,
                 begun,
-            } => match Open::start(&blobs, location, range, begun).await {
+            } => match OpenGet::start(&blobs, location, range, begun).await {
                 Ok(open) if open.rest.is_empty() => return None,
                 Ok(open) => Box::new(open),
                 Err(error) => return Some((Err(error), Self::End)),
             },
-            Self::Open(open) => open,
+            Self::OpenGet(open) => open,
             Self::End => return None,
         };
         let item = open.next(client).await;
         // Release the memory when the last block is returned, without waiting for the client to
         // consume it.
         match item.is_ok() && !open.rest.is_empty() {
-            true => Some((item, Self::Open(open))),
+            true => Some((item, Self::OpenGet(open))),
             false => Some((item, Self::End)),
         }
     }

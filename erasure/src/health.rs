@@ -51,14 +51,14 @@ const SAMPLES_MIN: usize = 8;
 /// The kind of access. Health is tracked per kind, because a drive that rejects writes may still
 /// serve reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Use {
+pub(crate) enum Access {
     Read,
     Write,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    drives: Mutex<HashMap<(DriveId, Use), DriveHealth>>,
+    drives: Mutex<HashMap<(DriveId, Access), DriveHealth>>,
     reads: Mutex<Recent>,
     /// Durations of the prefetches that had to wait for a disk.
     prefetches: Mutex<Recent>,
@@ -76,33 +76,30 @@ struct DriveHealth {
 
 impl Health {
     /// Returns whether other drives should be preferred to this one.
-    pub(crate) fn suspect(&self, drive: DriveId, what: Use) -> bool {
+    pub(crate) fn is_suspect(&self, drive: DriveId, access: Access) -> bool {
         let drives = self.drives.lock().expect(NO_PANIC);
         let until = drives
-            .get(&(drive, what))
-            .and_then(|standing| standing.suspect_until);
+            .get(&(drive, access))
+            .and_then(|health| health.suspect_until);
         until.is_some_and(|until| Instant::now() < until)
     }
 
     /// Records a failure, which makes the drive suspect immediately.
-    pub(crate) fn failed(&self, drive: DriveId, what: Use) {
-        self.change(drive, what, DriveHealth::condemn);
+    pub(crate) fn failed(&self, drive: DriveId, access: Access) {
+        self.change(drive, access, DriveHealth::make_suspect);
     }
 
     /// Records a late response.
-    pub(crate) fn late(&self, drive: DriveId, what: Use) {
+    pub(crate) fn late(&self, drive: DriveId, access: Access) {
         let now = Instant::now();
-        self.change(drive, what, |standing| {
-            if standing
-                .last_late
-                .is_some_and(|last| now - last < LATE_APART)
-            {
+        self.change(drive, access, |health| {
+            if health.last_late.is_some_and(|last| now - last < LATE_APART) {
                 return;
             }
-            standing.last_late = Some(now);
-            standing.late += 1;
-            if standing.late >= LATE_LIMIT {
-                standing.condemn();
+            health.last_late = Some(now);
+            health.late += 1;
+            if health.late >= LATE_LIMIT {
+                health.make_suspect();
             }
         });
     }
@@ -110,12 +107,12 @@ impl Health {
     /// Returns when a read from the drive was last late, unless a read has succeeded in time since.
     pub(crate) fn last_late_read(&self, drive: DriveId) -> Option<Instant> {
         let drives = self.drives.lock().expect(NO_PANIC);
-        drives.get(&(drive, Use::Read))?.last_late
+        drives.get(&(drive, Access::Read))?.last_late
     }
 
     /// Records a timely success, which clears the drive's history.
-    pub(crate) fn good(&self, drive: DriveId, what: Use) {
-        self.drives.lock().expect(NO_PANIC).remove(&(drive, what));
+    pub(crate) fn succeeded(&self, drive: DriveId, access: Access) {
+        self.drives.lock().expect(NO_PANIC).remove(&(drive, access));
     }
 
     /// Records the duration of a read, whether or not it was late.
@@ -156,7 +153,7 @@ impl Health {
         (usual * LATE_FACTOR).clamp(HEDGE_INITIAL, HEDGE_FAR_MAX)
     }
 
-    fn change(&self, drive: DriveId, what: Use, change: impl FnOnce(&mut DriveHealth)) {
+    fn change(&self, drive: DriveId, access: Access, change: impl FnOnce(&mut DriveHealth)) {
         let mut drives = self.drives.lock().expect(NO_PANIC);
         let unknown = DriveHealth {
             late: 0,
@@ -164,14 +161,14 @@ impl Health {
             suspect_until: None,
             next: SUSPECT.first,
         };
-        change(drives.entry((drive, what)).or_insert(unknown));
+        change(drives.entry((drive, access)).or_insert(unknown));
     }
 }
 
 const NO_PANIC: &str = "nothing that holds the lock can panic";
 
 impl DriveHealth {
-    fn condemn(&mut self) {
+    fn make_suspect(&mut self) {
         let now = Instant::now();
         if self.suspect_until.is_some_and(|until| now < until) {
             return; // One event, seen by many requests.
@@ -218,24 +215,27 @@ mod tests {
     async fn a_failed_drive_is_spared_for_a_while_then_longer() {
         let health = Health::default();
         let drive = DriveId::generate();
-        assert!(!health.suspect(drive, Use::Read));
+        assert!(!health.is_suspect(drive, Access::Read));
         for round in 0..8_u32 {
-            health.failed(drive, Use::Read);
-            health.failed(drive, Use::Read);
+            health.failed(drive, Access::Read);
+            health.failed(drive, Access::Read);
             let time = (SUSPECT.first * 2_u32.pow(round)).min(SUSPECT.longest);
             tokio::time::advance(time - Duration::from_millis(1)).await;
-            assert!(health.suspect(drive, Use::Read), "{round}");
+            assert!(health.is_suspect(drive, Access::Read), "{round}");
             tokio::time::advance(Duration::from_millis(1)).await;
-            assert!(!health.suspect(drive, Use::Read), "{round}");
+            assert!(!health.is_suspect(drive, Access::Read), "{round}");
         }
         assert!(
-            !health.suspect(drive, Use::Write),
+            !health.is_suspect(drive, Access::Write),
             "reads and writes are judged apart"
         );
-        health.good(drive, Use::Read);
-        health.failed(drive, Use::Read);
+        health.succeeded(drive, Access::Read);
+        health.failed(drive, Access::Read);
         tokio::time::advance(SUSPECT.first).await;
-        assert!(!health.suspect(drive, Use::Read), "a good answer forgives");
+        assert!(
+            !health.is_suspect(drive, Access::Read),
+            "a good answer forgives"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -243,17 +243,17 @@ mod tests {
         let health = Health::default();
         let drive = DriveId::generate();
         for _ in 1..LATE_LIMIT {
-            health.late(drive, Use::Read);
-            health.late(drive, Use::Read);
-            assert!(!health.suspect(drive, Use::Read));
+            health.late(drive, Access::Read);
+            health.late(drive, Access::Read);
+            assert!(!health.is_suspect(drive, Access::Read));
             tokio::time::advance(LATE_APART).await;
         }
-        health.late(drive, Use::Read);
-        assert!(health.suspect(drive, Use::Read));
+        health.late(drive, Access::Read);
+        assert!(health.is_suspect(drive, Access::Read));
         tokio::time::advance(SUSPECT.first).await;
-        health.late(drive, Use::Read);
+        health.late(drive, Access::Read);
         assert!(
-            health.suspect(drive, Use::Read),
+            health.is_suspect(drive, Access::Read),
             "one more is enough after the first time"
         );
     }

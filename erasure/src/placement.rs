@@ -35,7 +35,7 @@ pub(crate) use index::DriveIndexCache;
 const MAX_SPARES: usize = 4;
 
 /// Returns the space that a fragment needs, including headers, checksums and file system records.
-pub(crate) const fn room_for(fragment_len: u64) -> u64 {
+pub(crate) const fn space_needed(fragment_len: u64) -> u64 {
     fragment_len + fragment_len / 256 + (64 << 10)
 }
 
@@ -114,11 +114,11 @@ impl fmt::Display for TooFewDrives {
 /// `TooFewDrives` if the write rule would not be met even with all chosen fragments durable.
 pub(crate) fn place(
     drives: &[Drive],
-    want: &PlacementRequest<'_>,
+    request: &PlacementRequest<'_>,
     avoid: impl Fn(DriveId) -> bool,
     rng: &mut impl Rng,
 ) -> Result<Plan, TooFewDrives> {
-    place_by(drives, want, avoid, &mut |drives, among| {
+    place_by(drives, request, avoid, &mut |drives, among| {
         weighted(drives, among, rng)
     })
 }
@@ -127,15 +127,15 @@ pub(crate) fn place(
 /// candidate positions, and returns one of those positions.
 pub(crate) fn place_by(
     drives: &[Drive],
-    want: &PlacementRequest<'_>,
+    request: &PlacementRequest<'_>,
     avoid: impl Fn(DriveId) -> bool,
     choose: &mut impl FnMut(&[&Drive], &[usize]) -> usize,
 ) -> Result<Plan, TooFewDrives> {
     let mut eligible = Vec::new();
     let mut reasons = Vec::new();
     let mut full = Vec::new();
-    for drive in drives.iter().filter(|drive| want.pool.admits(drive)) {
-        match why_not(drive, want) {
+    for drive in drives.iter().filter(|drive| request.pool.admits(drive)) {
+        match ineligibility(drive, request) {
             None => eligible.push(drive),
             Some(reason) => {
                 if drive.is_full() || drive.state == DriveState::Online {
@@ -157,9 +157,9 @@ pub(crate) fn place_by(
     ];
     let mut degraded = None;
     for (candidates, order) in attempts {
-        let plan = plan(candidates, want, order, choose);
+        let plan = plan(candidates, request, order, choose);
         let full = plan.chosen.iter().all(Option::is_some);
-        if meets(&plan, want) {
+        if meets_write_rule(&plan, request) {
             if full {
                 return Ok(plan);
             }
@@ -178,40 +178,49 @@ pub(crate) fn place_by(
     }
     let with_full = [&eligible[..], &full].concat();
     let orders = [Order::ByZone, Order::ByNode];
-    let lacks_room = orders
+    let lacks_space = orders
         .into_iter()
-        .any(|order| meets(&plan(&with_full, want, order, choose), want));
+        .any(|order| meets_write_rule(&plan(&with_full, request, order, choose), request));
     Err(TooFewDrives {
-        layout: want.layout,
-        class: want.pool.class.clone(),
-        protect: want.protect,
-        needed: usize::from(write_quorum(want.layout, want.quorum)),
+        layout: request.layout,
+        class: request.pool.class.clone(),
+        protect: request.protect,
+        needed: usize::from(write_quorum(request.layout, request.quorum)),
         eligible: eligible.len(),
-        full: if lacks_room { full.len() } else { 0 },
+        full: if lacks_space { full.len() } else { 0 },
         reasons,
     })
 }
 
-fn why_not(drive: &Drive, want: &PlacementRequest<'_>) -> Option<String> {
-    let room = room_for(want.layout.fragment_len(want.blob_len));
+fn ineligibility(drive: &Drive, request: &PlacementRequest<'_>) -> Option<String> {
+    let needed_bytes = space_needed(request.layout.fragment_len(request.blob_len));
     if drive.state != DriveState::Online {
-        let why = if drive.reason.is_empty() { "" } else { ": " };
-        Some(format!("{}{why}{}", drive.state, drive.reason))
-    } else if drive.free_bytes < room {
-        Some(format!("{} bytes free, {room} needed", drive.free_bytes))
+        let separator = if drive.reason.is_empty() { "" } else { ": " };
+        Some(format!("{}{separator}{}", drive.state, drive.reason))
+    } else if drive.free_bytes < needed_bytes {
+        Some(format!(
+            "{} bytes free, {needed_bytes} needed",
+            drive.free_bytes
+        ))
     } else {
         None
     }
 }
 
-fn meets(plan: &Plan, want: &PlacementRequest<'_>) -> bool {
+fn meets_write_rule(plan: &Plan, request: &PlacementRequest<'_>) -> bool {
     let chosen = plan
         .chosen
         .iter()
         .enumerate()
         .filter(|(_, drive)| drive.is_some());
     let set: FragmentSet = chosen.map(|(index, _)| index).collect();
-    WriteRule::new(want.layout, want.protect, want.quorum, &plan.chosen).met_by(set)
+    WriteRule::new(
+        request.layout,
+        request.protect,
+        request.quorum,
+        &plan.chosen,
+    )
+    .met_by(set)
 }
 
 /// The level over which fragments are balanced first.
@@ -225,11 +234,11 @@ pub(crate) enum Order {
 
 fn plan(
     candidates: &[&Drive],
-    want: &PlacementRequest<'_>,
+    request: &PlacementRequest<'_>,
     order: Order,
     choose: &mut impl FnMut(&[&Drive], &[usize]) -> usize,
 ) -> Plan {
-    let width = usize::from(want.layout.width());
+    let width = usize::from(request.layout.width());
     let mut picked = pick(candidates, &[], width + MAX_SPARES, order, choose)
         .into_iter()
         .cloned();

@@ -36,7 +36,7 @@ use tokio::time::timeout;
 use crate::blobs::Blobs;
 use crate::budget::{Busy, Share};
 use crate::failure::{FragmentFailure, Reasons};
-use crate::health::Use;
+use crate::health::Access;
 use crate::placement::{PlacementRequest, Plan, TooFewDrives};
 use crate::put::quorum::write_quorum;
 use crate::stripe::{BodyError, StripeReader};
@@ -269,14 +269,14 @@ impl Blobs {
         if spec.len == 0 {
             return Err(PutError::Empty);
         }
-        let plan = self.plan_patiently(&spec).await?;
+        let plan = self.plan_with_refresh(&spec).await?;
         self.put_as_planned(spec, plan, SpareDrives::Allowed, body)
             .await
     }
 
     /// Plans a put. On failure, refreshes the drive states, which may be stale, and tries once
     /// more.
-    async fn plan_patiently(&self, spec: &PutSpec) -> Result<Plan, TooFewDrives> {
+    async fn plan_with_refresh(&self, spec: &PutSpec) -> Result<Plan, TooFewDrives> {
         match self.plan(spec, spec.layout) {
             Ok(plan) => Ok(plan),
             Err(_) => {
@@ -288,7 +288,7 @@ impl Blobs {
 
     fn plan(&self, spec: &PutSpec, layout: Layout) -> Result<Plan, TooFewDrives> {
         let shared = &self.shared;
-        let want = PlacementRequest {
+        let request = PlacementRequest {
             layout,
             blob_len: spec.len,
             pool: &spec.pool,
@@ -297,14 +297,14 @@ impl Blobs {
         };
         let drives = shared.store.known_drives();
         let index = shared.drive_index.of(&drives, &spec.pool);
-        let avoid = |drive| shared.health.suspect(drive, Use::Write);
-        let mut plan = index.plan(&want, avoid, &shared.rng)?;
+        let avoid = |drive| shared.health.is_suspect(drive, Access::Write);
+        let mut plan = index.plan(&request, avoid, &shared.rng)?;
         let planned = plan.chosen.iter().flatten().map(|drive| drive.id);
         let slow = shared.slow_drives.to_avoid(planned);
         if !slow.is_empty() || plan.chosen.iter().flatten().any(Drive::is_damaged) {
             let is_unwanted =
                 |drive: &Drive| slow.contains(&drive.id) || drive.is_damaged() || avoid(drive.id);
-            plan.substitute(&drives, &want, is_unwanted, &shared.rng);
+            plan.substitute(&drives, &request, is_unwanted, &shared.rng);
         }
         Ok(plan)
     }
@@ -355,7 +355,7 @@ impl Blobs {
         &self,
         spec: PutSpec,
         plan: Plan,
-        others: SpareDrives,
+        spares: SpareDrives,
         body: S,
     ) -> Result<Receipt, PutError<E>>
     where
@@ -363,7 +363,7 @@ impl Blobs {
     {
         let memory = memory_reserved(spec.layout, spec.len);
         let _share = self.shared.writes.acquire(memory, self.sharer).await?;
-        self.write(spec, plan, others, body).await
+        self.write(spec, plan, spares, body).await
     }
 
     /// Writes the body according to `plan`. The caller must already hold [`memory_reserved`] bytes
@@ -372,7 +372,7 @@ impl Blobs {
         &self,
         spec: PutSpec,
         plan: Plan,
-        others: SpareDrives,
+        spares: SpareDrives,
         body: S,
     ) -> Result<Receipt, PutError<E>>
     where
@@ -382,8 +382,8 @@ impl Blobs {
         let (layout, expected) = (spec.layout, spec.len);
         let body = pin!(body);
         let mut body = StripeReader::new(body, layout, spec.len);
-        let mut writing = Writing::start(shared, self.store_for_puts(others), spec, plan, others);
-        let of_body = |error| BodyErrorOf { error, expected };
+        let mut writing = Writing::start(shared, self.store_for_puts(spares), spec, plan, spares);
+        let with_length = |error| BodyErrorOf { error, expected };
         let overlap_bytes = memory_needed(layout, expected) - memory_reserved(layout, expected);
         // The memory of the stripes that are written while the next one is filled.
         let mut overlap: Option<Share> = None;
@@ -393,13 +393,13 @@ impl Blobs {
                 Ok(data) => (data, false),
                 Err(_slow) => {
                     if overlap.is_some() {
-                        writing.settle().await?;
+                        writing.drain().await?;
                         overlap = None;
                     }
                     (next.await, true)
                 }
             };
-            let Some(data) = data.map_err(of_body)? else {
+            let Some(data) = data.map_err(with_length)? else {
                 break;
             };
             if overlap_bytes > 0 && overlap.is_none() && !is_slow {
@@ -415,11 +415,11 @@ impl Blobs {
                 .send(shared.coder.encode(layout, data).await)
                 .await?;
             if overlap_bytes > 0 && (overlap.is_none() || shared.writes.is_waited_for()) {
-                writing.settle().await?;
+                writing.drain().await?;
                 overlap = None;
             }
         }
-        body.finish().await.map_err(of_body)?;
+        body.finish().await.map_err(with_length)?;
         Ok(writing.commit().await?)
     }
 }

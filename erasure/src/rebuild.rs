@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::blobs::Blobs;
 use crate::budget::Busy;
 use crate::failure::{FragmentFailure, Reasons};
-use crate::get::reading::{Reading, Unavailable, Wanted};
+use crate::get::reading::{Reading, Unavailable, WantedBlock};
 use crate::get::run::{Begun, Run};
 use crate::location::{BlobLocationExt as _, MalformedPlacement};
 use crate::rebuild::background::{Reads, Runs};
@@ -96,7 +96,7 @@ struct Target {
 enum State {
     Open(Box<dyn FragmentWriter>),
     /// The drive already has a fragment with this id.
-    Taken,
+    Exists,
     Failed(String),
 }
 
@@ -133,7 +133,7 @@ impl Blobs {
             let wanted = run.clone().flat_map(|stripe| {
                 indices
                     .iter()
-                    .map(move |&fragment| Wanted { fragment, stripe })
+                    .map(move |&fragment| WantedBlock { fragment, stripe })
             });
             let wanted: Vec<_> = wanted.collect();
             let mut run = Run::start(Arc::clone(&reading), run, wanted, Begun::No);
@@ -178,7 +178,7 @@ impl Blobs {
     }
 
     async fn open(&self, location: &BlobLocation, index: usize, drive: DriveId) -> State {
-        match in_time(self.store().create(drive, location.header(index))).await {
+        match with_timeout(self.store().create(drive, location.header(index))).await {
             Ok(writer) => State::Open(writer),
             Err(error) => State::after(drive, error),
         }
@@ -187,7 +187,7 @@ impl Blobs {
     async fn commit(&self, location: &BlobLocation, target: Target) -> Rebuilt {
         let drive = target.drive;
         let state = match target.state {
-            State::Open(writer) => match in_time(writer.commit()).await {
+            State::Open(writer) => match with_timeout(writer.commit()).await {
                 Ok(()) => return Rebuilt::Written,
                 Err(error) => State::after(drive, error),
             },
@@ -197,12 +197,12 @@ impl Blobs {
             return Rebuilt::Failed(why);
         }
         let header = location.header(target.index);
-        match in_time(self.store().stat(drive, &header.id)).await {
+        match with_timeout(self.store().stat(drive, &header.id)).await {
             Ok(found) if found == header => Rebuilt::AlreadyThere,
             Ok(_) => Rebuilt::Failed(format!(
                 "drive {drive} already has the fragment with a different header"
             )),
-            Err(error) => Rebuilt::Failed(words(drive, error)),
+            Err(error) => Rebuilt::Failed(describe_error(drive, error)),
         }
     }
 }
@@ -211,8 +211,8 @@ impl State {
     /// Returns the state that results from a drive's error.
     fn after(drive: DriveId, error: Option<StoreError>) -> Self {
         match error {
-            Some(StoreError::Exists { .. }) => Self::Taken,
-            error => Self::Failed(words(drive, error)),
+            Some(StoreError::Exists { .. }) => Self::Exists,
+            error => Self::Failed(describe_error(drive, error)),
         }
     }
 }
@@ -224,7 +224,7 @@ impl Target {
 
     async fn write(&mut self, block: Bytes) {
         if let State::Open(writer) = &mut self.state
-            && let Err(error) = in_time(writer.write_block(block)).await
+            && let Err(error) = with_timeout(writer.write_block(block)).await
         {
             self.state = State::after(self.drive, error);
         }
@@ -232,7 +232,7 @@ impl Target {
 }
 
 /// Runs a store call with a timeout. The error is `None` if it timed out.
-async fn in_time<T>(
+async fn with_timeout<T>(
     call: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, Option<StoreError>> {
     match timeout(WRITE_DEADLINE, call).await {
@@ -241,7 +241,7 @@ async fn in_time<T>(
     }
 }
 
-fn words(drive: DriveId, error: Option<StoreError>) -> String {
+fn describe_error(drive: DriveId, error: Option<StoreError>) -> String {
     match error {
         Some(error) => error.to_string(),
         None => format!(

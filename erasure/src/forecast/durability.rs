@@ -79,14 +79,18 @@ impl DurabilityInputs {
         if rate <= 0.0 {
             return 0.0;
         }
-        let gone_for = self.share_gone() / rate;
+        let mean_outage = self.share_gone() / rate;
         let n = f64::from(self.k) + f64::from(self.m);
         let (mut step, mut until_loss) = (0.0, 0.0);
-        for gone in 0..=self.m {
-            let gone = f64::from(gone);
-            let goes = (n - gone) * rate;
-            let comes = if gone == 0.0 { 0.0 } else { gone / gone_for };
-            step = 1.0 / goes + comes / goes * step;
+        for missing in 0..=self.m {
+            let missing = f64::from(missing);
+            let failure_rate = (n - missing) * rate;
+            let repair_rate = if missing == 0.0 {
+                0.0
+            } else {
+                missing / mean_outage
+            };
+            step = 1.0 / failure_rate + repair_rate / failure_rate * step;
             until_loss += step;
         }
         1.0 / until_loss
@@ -115,8 +119,10 @@ impl DurabilityInputs {
             return zone_count * zone_losses_per_year;
         };
         let unnoticed = self.scrub_years / 2.0 + rebuild_years;
-        let goes = self.failures_per_year * rebuild_years + self.rot_per_year * unnoticed;
-        let one = zone_count * zone_losses_per_year * more_than(spare, n - in_zone, goes.min(1.0));
+        let failure_rate = self.failures_per_year * rebuild_years + self.rot_per_year * unnoticed;
+        let one = zone_count
+            * zone_losses_per_year
+            * more_than(spare, n - in_zone, failure_rate.min(1.0));
         let two = zone_count * (zone_count - 1.0) * zone_losses_per_year.powi(2) * rebuild_years;
         if 2 * in_zone > u32::from(self.m) {
             one + two

@@ -41,33 +41,33 @@ pub fn room<'a>(
         true => u64::from(layout.m()),
         false => width,
     };
-    let most_on_node = may_be_lost(FailureDomain::Node);
+    let max_on_node = may_be_lost(FailureDomain::Node);
     let even_share = width.div_ceil(zones.len().max(1) as u64);
-    let most_in_zone = even_share.min(may_be_lost(FailureDomain::Zone));
+    let max_in_zone = even_share.min(may_be_lost(FailureDomain::Zone));
     // Whether `width` fragments of `bytes` each would fit.
     let fits = |bytes: u64| {
         let on_node = |node: &&NodeRoom| {
             let drives: u64 = node.drives.iter().map(|free| (*free).min(bytes)).sum();
-            drives.min(node.free_bytes).min(most_on_node * bytes)
+            drives.min(node.free_bytes).min(max_on_node * bytes)
         };
         let in_zone = |nodes: &Vec<&NodeRoom>| {
             let on_nodes: u64 = nodes.iter().map(on_node).sum();
-            on_nodes.min(most_in_zone * bytes)
+            on_nodes.min(max_in_zone * bytes)
         };
         let taken: u64 = zones.values().map(in_zone).sum();
         taken >= width * bytes
     };
     let all: u64 = zones.values().flatten().map(|node| node.free_bytes).sum();
-    let (mut least, mut most) = (0, all / width);
-    while least < most {
-        let middle = least + (most - least).div_ceil(2);
+    let (mut low, mut high) = (0, all / width);
+    while low < high {
+        let middle = low + (high - low).div_ceil(2);
         if fits(middle) {
-            least = middle;
+            low = middle;
         } else {
-            most = middle - 1;
+            high = middle - 1;
         }
     }
-    least * u64::from(layout.k())
+    low * u64::from(layout.k())
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ impl<'a> WhatIf<'a> {
 
     /// Returns the outcome of a write on the drives in their current state.
     pub fn writes(&self) -> Writes {
-        match place_by(self.drives, &self.want(), |_| false, &mut |_, among| {
+        match place_by(self.drives, &self.request(), |_| false, &mut |_, among| {
             among[0]
         }) {
             Err(_) => Writes::Blocked,
@@ -118,11 +118,11 @@ impl<'a> WhatIf<'a> {
     /// Returns how many fragments beyond `k` a write of `blob_len` bytes would get now, or `None`
     /// if it would be refused.
     pub fn spares_of_write(&self, blob_len: u64) -> Option<usize> {
-        let want = PlacementRequest {
+        let request = PlacementRequest {
             blob_len,
-            ..self.want()
+            ..self.request()
         };
-        let plan = place_by(self.drives, &want, |_| false, &mut |_, among| among[0]).ok()?;
+        let plan = place_by(self.drives, &request, |_| false, &mut |_, among| among[0]).ok()?;
         let placed = plan.chosen.iter().flatten().count();
         placed.checked_sub(self.layout.k().into())
     }
@@ -154,26 +154,30 @@ impl<'a> WhatIf<'a> {
 
     /// Returns the outcome if the given units fail together.
     pub fn outcome(&self, failed: Vec<Unit>) -> Outcome {
-        let gone = |id: &DriveId| failed.iter().any(|unit| unit.drives.contains(id));
-        let away: BTreeSet<DriveId> = self
+        let has_failed = |id: &DriveId| failed.iter().any(|unit| unit.drives.contains(id));
+        let offline: BTreeSet<DriveId> = self
             .drives
             .iter()
             .filter(|drive| !drive.state.readable())
             .map(|drive| drive.id)
             .collect();
-        let of_new = self.worst(self.drives, &gone);
-        let mut well: Vec<Drive> = self.drives.iter().map(as_if_well).collect();
+        let new_blobs = self.worst(self.drives, &has_failed);
+        let mut healthy: Vec<Drive> = self.drives.iter().map(as_if_well).collect();
         // The size of a drive that was missing at the start is unknown, but it had space for its blobs.
-        let largest = well.iter().map(|it| it.capacity_bytes).max().unwrap_or(0);
-        for drive in well.iter_mut().filter(|it| it.capacity_bytes == 0) {
+        let largest = healthy
+            .iter()
+            .map(|it| it.capacity_bytes)
+            .max()
+            .unwrap_or(0);
+        for drive in healthy.iter_mut().filter(|it| it.capacity_bytes == 0) {
             (drive.capacity_bytes, drive.free_bytes) = (largest, largest);
         }
-        let of_old = self.worst(&well, &|id| gone(id) || away.contains(id));
-        let (fragments, loses) = (of_new.0.max(of_old.0), of_new.1 || of_old.1);
+        let old_blobs = self.worst(&healthy, &|id| has_failed(id) || offline.contains(id));
+        let (fragments, loses) = (new_blobs.0.max(old_blobs.0), new_blobs.1 || old_blobs.1);
         let left: Vec<Drive> = self
             .drives
             .iter()
-            .filter(|drive| !gone(&drive.id))
+            .filter(|drive| !has_failed(&drive.id))
             .cloned()
             .collect();
         let writes = WhatIf {
@@ -191,17 +195,17 @@ impl<'a> WhatIf<'a> {
 
     /// Returns the worst-case number of unavailable fragments of a blob placed on `drives`, and
     /// whether the blob is then unreadable.
-    fn worst(&self, drives: &[Drive], gone: &dyn Fn(&DriveId) -> bool) -> (usize, bool) {
-        let mut prefers_gone = |drives: &[&Drive], among: &[usize]| {
-            let doomed = among.iter().find(|at| gone(&drives[**at].id));
+    fn worst(&self, drives: &[Drive], has_failed: &dyn Fn(&DriveId) -> bool) -> (usize, bool) {
+        let mut prefers_failed = |drives: &[&Drive], among: &[usize]| {
+            let doomed = among.iter().find(|at| has_failed(&drives[**at].id));
             *doomed.unwrap_or(&among[0])
         };
-        match place_by(drives, &self.want(), |_| false, &mut prefers_gone) {
+        match place_by(drives, &self.request(), |_| false, &mut prefers_failed) {
             // No blob can be placed on these drives, so none is lost.
             Err(_) => (0, false),
             Ok(plan) => {
                 let placed: Vec<_> = plan.chosen.iter().flatten().collect();
-                let fragments = placed.iter().filter(|drive| gone(&drive.id)).count();
+                let fragments = placed.iter().filter(|drive| has_failed(&drive.id)).count();
                 let left = placed.len() - fragments;
                 (fragments, left < usize::from(self.layout.k()))
             }
@@ -243,7 +247,7 @@ impl<'a> WhatIf<'a> {
                 (&other.zone, &other.node, other.state) == (&drive.zone, &drive.node, drive.state)
             };
             match alike.iter_mut().find(|(other, _)| same(other)) {
-                Some((_, count)) if *count >= ALIKE => continue,
+                Some((_, count)) if *count >= REPRESENTATIVES => continue,
                 Some((_, count)) => *count += 1,
                 None => alike.push((drive, 1)),
             }
@@ -260,7 +264,7 @@ impl<'a> WhatIf<'a> {
         units
     }
 
-    fn want(&self) -> PlacementRequest<'_> {
+    fn request(&self) -> PlacementRequest<'_> {
         PlacementRequest {
             layout: self.layout,
             blob_len: 1,
@@ -281,7 +285,7 @@ pub fn as_if_well(drive: &Drive) -> Drive {
 }
 
 /// Number of drives that represent a group of equivalent drives. Two are needed to form a pair.
-const ALIKE: usize = 2;
+const REPRESENTATIVES: usize = 2;
 
 #[cfg(test)]
 mod tests;

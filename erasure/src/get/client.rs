@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_types::BlobLocation;
 use parking_lot::Mutex;
 
-use super::open::Open;
-use super::read_ahead::Ahead;
+use super::open::OpenGet;
+use super::read_ahead::PendingRuns;
 use super::speed::Speed;
 use crate::blobs::Blobs;
 use crate::get::congestion::Flow;
@@ -23,7 +23,7 @@ pub(crate) struct Client {
     pub(super) speed: Arc<Speed>,
     flow: Mutex<Option<Arc<Flow>>>,
     /// The gets that follow the current one.
-    announced: Mutex<VecDeque<Open>>,
+    announced: Mutex<VecDeque<OpenGet>>,
     pub(super) read_ahead_bytes: AtomicU64,
     /// Bytes per fragment that the download's prefetch windows have covered.
     pub(super) prefetched_bytes: Arc<AtomicU64>,
@@ -35,7 +35,7 @@ impl Blobs {
     /// without [`Blobs::for_download`].
     pub fn announce(&self, location: BlobLocation, range: Range<u64>) {
         if let Some(client) = &self.client
-            && let Ok(open) = Open::announced(self, client, location, range)
+            && let Ok(open) = OpenGet::announced(self, client, location, range)
         {
             client.announced.lock().push_back(open);
         }
@@ -60,10 +60,12 @@ impl Blobs {
 impl Client {
     /// Replaces `flow` with the flow of the earlier gets, if they used the same route.
     pub(super) fn continue_flow(&self, flow: &mut Arc<Flow>) {
-        let mut kept = self.flow.lock();
-        match &*kept {
-            Some(kept) if Arc::ptr_eq(&kept.route, &flow.route) => *flow = Arc::clone(kept),
-            _ => *kept = Some(Arc::clone(flow)),
+        let mut previous = self.flow.lock();
+        match &*previous {
+            Some(previous) if Arc::ptr_eq(&previous.route, &flow.route) => {
+                *flow = Arc::clone(previous)
+            }
+            _ => *previous = Some(Arc::clone(flow)),
         }
     }
 
@@ -73,9 +75,9 @@ impl Client {
         &self,
         location: &BlobLocation,
         range: &Range<u64>,
-    ) -> Option<Open> {
+    ) -> Option<OpenGet> {
         let mut announced = self.announced.lock();
-        let is_same = |it: &Open| it.location().blob == location.blob && it.rest == *range;
+        let is_same = |it: &OpenGet| it.location().blob == location.blob && it.rest == *range;
         let index = announced.iter().position(is_same)?;
         let open = announced.drain(..=index).next_back();
         open.filter(|it| it.location() == location)
@@ -83,7 +85,7 @@ impl Client {
 
     /// Starts runs for the announced gets. `ahead` is the read-ahead that the current get already
     /// has.
-    pub(super) fn read_ahead(&self, ahead: Ahead) {
+    pub(super) fn read_ahead(&self, ahead: PendingRuns) {
         let mut announced = self.announced.lock();
         let _beyond_the_last = announced
             .iter_mut()

@@ -20,9 +20,11 @@ use holdfast_types::{BlobLocation, Layout};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::read_ahead::{Ahead, INITIAL_FAR_BYTES, ReadAhead, generous_far_bytes, memory_of_run};
+use super::read_ahead::{
+    INITIAL_FAR_BYTES, PendingRuns, ReadAhead, generous_far_bytes, memory_of_run,
+};
 use super::run_task::{RunMemory, RunTask};
-use super::speed::{MAX_LAG, Pace, Speed};
+use super::speed::{MAX_LAG, Speed, SpeedClass};
 use crate::blobs::Shared;
 use crate::budget::{Budget, Share, Sharer};
 use crate::get::reading::Reading;
@@ -105,16 +107,21 @@ pub(super) struct Spare {
 }
 
 /// Lets a run's task cancel the read-ahead of its download.
-pub(super) struct Watch {
+pub(super) struct SlowClientWatch {
     speed: Arc<Speed>,
     parked: Weak<Parked>,
     /// Minimum time for which the run is kept.
-    kept: Duration,
+    min_lifetime: Duration,
 }
 
 impl Spare {
     /// Takes spare memory for a run, given that `ahead` is already being read ahead.
-    pub(super) fn take(shared: &Shared, bytes: u64, sharer: Sharer, ahead: Ahead) -> Option<Self> {
+    pub(super) fn take(
+        shared: &Shared,
+        bytes: u64,
+        sharer: Sharer,
+        ahead: PendingRuns,
+    ) -> Option<Self> {
         let share = match ahead.bytes > INITIAL_FAR_BYTES {
             true => shared.reads.take_surplus(bytes, sharer),
             false => shared.reads.take_spare(bytes, sharer),
@@ -139,30 +146,34 @@ impl Download {
     /// did not prove fast during its trial period.
     pub(super) fn read_ahead(&self, reading: &Reading, far_blocks: u64) -> Option<ReadAhead> {
         if far_blocks > 0 {
-            let least_bytes = match self.speed.pace() {
-                Pace::Slow | Pace::Recovering => 0,
-                Pace::New if reading.shared.downloads.trials.used_bytes() <= TRIAL_BYTES / 3 => {
+            let least_bytes = match self.speed.class() {
+                SpeedClass::Slow | SpeedClass::Recovering => 0,
+                SpeedClass::New
+                    if reading.shared.downloads.trials.used_bytes() <= TRIAL_BYTES / 3 =>
+                {
                     generous_far_bytes(reading)
                 }
-                Pace::New | Pace::Unknown | Pace::Fast => INITIAL_FAR_BYTES,
+                SpeedClass::New | SpeedClass::Unknown | SpeedClass::Fast => INITIAL_FAR_BYTES,
             };
             return ReadAhead::far(reading, far_blocks, least_bytes);
         }
         let (shared, location) = (&reading.shared, &reading.location);
         let layout = location.placement.layout;
         let generous = ReadAhead::generous(layout);
-        let wished = memory_of_run(location, generous.run_stripes);
-        let is_generous = match self.speed.pace() {
-            Pace::Slow | Pace::Unknown => return None,
-            Pace::Recovering => false,
-            Pace::New => {
-                shared.downloads.trials.used_bytes() + wished <= TRIAL_BYTES / 3
-                    && shared.reads.has_plenty_for(wished)
+        let wanted_bytes = memory_of_run(location, generous.run_stripes);
+        let is_generous = match self.speed.class() {
+            SpeedClass::Slow | SpeedClass::Unknown => return None,
+            SpeedClass::Recovering => false,
+            SpeedClass::New => {
+                shared.downloads.trials.used_bytes() + wanted_bytes <= TRIAL_BYTES / 3
+                    && shared.reads.has_plenty_for(wanted_bytes)
             }
-            Pace::Fast if shared.store.is_remote() && shared.reads.has_plenty_for(6 * wished) => {
+            SpeedClass::Fast
+                if shared.store.is_remote() && shared.reads.has_plenty_for(6 * wanted_bytes) =>
+            {
                 return Some(ReadAhead::longest(layout));
             }
-            Pace::Fast => shared.reads.has_plenty_for(wished),
+            SpeedClass::Fast => shared.reads.has_plenty_for(wanted_bytes),
         };
         Some(match is_generous {
             true => generous,
@@ -175,29 +186,31 @@ impl Download {
         &self,
         shared: &Shared,
         bytes: u64,
-        ahead: Ahead,
+        ahead: PendingRuns,
         far_blocks: u64,
     ) -> Option<RunMemory> {
         let limits = &shared.downloads;
-        let (in_flight, kept) = match far_blocks {
+        let (in_flight, min_lifetime) = match far_blocks {
             0 => (
                 Some(limits.runs_in_flight.take_free(bytes, self.sharer)?),
                 MAX_LAG / 2,
             ),
             _ => (None, FAR_RUNS_KEPT),
         };
-        let trial = match self.speed.pace() {
-            Pace::New | Pace::Unknown => Some(limits.trials.take_free(bytes, self.sharer)?),
-            Pace::Slow | Pace::Recovering | Pace::Fast => None,
+        let trial = match self.speed.class() {
+            SpeedClass::New | SpeedClass::Unknown => {
+                Some(limits.trials.take_free(bytes, self.sharer)?)
+            }
+            SpeedClass::Slow | SpeedClass::Recovering | SpeedClass::Fast => None,
         };
         let spare = Spare {
             _trial: trial,
             ..Spare::take(shared, bytes, self.sharer, ahead)?
         };
-        let watch = Watch {
+        let watch = SlowClientWatch {
             speed: Arc::clone(&self.speed),
             parked: Arc::downgrade(&self.parked),
-            kept,
+            min_lifetime,
         };
         Some(RunMemory::Spare {
             spare,
@@ -219,7 +232,7 @@ impl Download {
             .take_while(|end| end - rest.start <= PIECE_BYTES)
             .last();
         let piece = rest.start..last.unwrap_or(first).min(rest.end);
-        (piece, RunMemory::Awaited(self.sharer, self.speed.pace()))
+        (piece, RunMemory::Awaited(self.sharer, self.speed.class()))
     }
 
     /// Stores the runs while the client consumes a block.
@@ -233,13 +246,13 @@ impl Download {
     }
 }
 
-impl Watch {
+impl SlowClientWatch {
     /// Drops the download's parked runs when its client becomes slow. Never returns, because
     /// dropping the runs aborts the calling task.
     pub(super) async fn drop_runs_when_slow(self) {
-        sleep(self.kept).await;
+        sleep(self.min_lifetime).await;
         loop {
-            if self.speed.pace() == Pace::Slow
+            if self.speed.class() == SpeedClass::Slow
                 && let Some(parked) = self.parked.upgrade()
             {
                 drop(take(&parked));

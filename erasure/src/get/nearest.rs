@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_types::{BlobLocation, Region};
 
 use crate::blobs::Blobs;
-use crate::health::Use;
+use crate::health::Access;
 
 impl Blobs {
     /// Returns the number of regions that have drives.
@@ -30,19 +30,19 @@ impl Blobs {
 
     /// Sorts a blob's locations by the measured round-trip time to their regions. Locations whose
     /// drives recently failed reads come after the others, and unreachable locations come last.
-    pub fn sort_nearest_first(&self, places: &mut [BlobLocation]) {
-        places.sort_by_cached_key(|place| {
+    pub fn sort_nearest_first(&self, locations: &mut [BlobLocation]) {
+        locations.sort_by_cached_key(|location| {
             (
-                !self.is_in_reach(place),
-                self.is_failing(place),
-                self.round_trip(&place.placement.region),
+                !self.is_in_reach(location),
+                self.is_failing(location),
+                self.round_trip(&location.placement.region),
             )
         });
     }
 
-    fn is_failing(&self, place: &BlobLocation) -> bool {
-        let drives = place.placement.drives.iter().flatten();
-        let healthy = drives.filter(|drive| !self.shared.health.suspect(**drive, Use::Read));
-        healthy.count() < usize::from(place.placement.layout.k())
+    fn is_failing(&self, location: &BlobLocation) -> bool {
+        let drives = location.placement.drives.iter().flatten();
+        let healthy = drives.filter(|drive| !self.shared.health.is_suspect(**drive, Access::Read));
+        healthy.count() < usize::from(location.placement.layout.k())
     }
 }

@@ -18,7 +18,7 @@ use super::client::Client;
 use super::download::{Download, Spare};
 use super::prefetch::Windows;
 use super::read_ahead::{
-    Ahead, INITIAL_OWN_FAR_BYTES, ReadAhead, far_blocks, memory_of_range, stripes_with,
+    INITIAL_OWN_FAR_BYTES, PendingRuns, ReadAhead, far_blocks, memory_of_range, stripes_with,
 };
 use super::run_task::{RunMemory, RunTask, read_in_place};
 use super::{GetError, acquire};
@@ -28,7 +28,7 @@ use crate::get::reading::Reading;
 use crate::get::run::Begun;
 use crate::location::BlobLocationExt as _;
 
-pub(super) struct Open {
+pub(super) struct OpenGet {
     reading: Arc<Reading>,
     /// Number of blocks per stripe that come from far drives.
     far_blocks: u64,
@@ -53,7 +53,7 @@ enum Memory {
     Download(Download),
 }
 
-impl Open {
+impl OpenGet {
     pub(super) async fn start(
         blobs: &Blobs,
         location: BlobLocation,
@@ -116,7 +116,7 @@ impl Open {
 
     /// Returns the next block of `rest`, which must not be empty.
     pub(super) async fn next(&mut self, client: Option<&Client>) -> Result<Bytes, GetError> {
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let may_be_in_place =
             self.rest.start == self.start && matches!(self.memory, Memory::Reserved { .. });
         let only = may_be_in_place.then(|| only_block(self.location(), &self.rest));
@@ -127,16 +127,16 @@ impl Open {
             None => self.next_of_runs(client).await?,
         };
         self.rest.start += block.len() as u64;
-        self.reading.shared.counting.bytes_got.add(block.len());
+        self.reading.shared.counters.bytes_got.add(block.len());
         if let Some(far) = &self.reading.far {
-            far.flow.consume(block.len(), asked_at.elapsed());
+            far.flow.consume(block.len(), requested_at.elapsed());
         }
         Ok(block)
     }
 
     async fn next_of_runs(&mut self, client: Option<&Client>) -> Result<Bytes, GetError> {
         self.unpark();
-        let ahead = self.start_runs(Ahead::default());
+        let ahead = self.start_runs(PendingRuns::default());
         if let (Memory::Download(download), Some(client)) = (&self.memory, client) {
             let read_ahead = download.read_ahead(&self.reading, self.far_blocks);
             let bytes = read_ahead.map_or(0, |it| it.data_bytes);
@@ -157,8 +157,8 @@ impl Open {
         Ok(block)
     }
 
-    /// [`Open::start_runs`] for a get that is only announced.
-    pub(super) fn prefetch(&mut self, before: Ahead) -> Option<Ahead> {
+    /// [`OpenGet::start_runs`] for a get that is only announced.
+    pub(super) fn prefetch(&mut self, before: PendingRuns) -> Option<PendingRuns> {
         self.unpark();
         let ahead = self.start_runs(before);
         self.park();
@@ -179,10 +179,10 @@ impl Open {
 
     /// Starts as many runs as the read-ahead allows, counting those of earlier gets (`before`). If
     /// the runs reach the end of this get, returns the total read-ahead.
-    fn start_runs(&mut self, before: Ahead) -> Option<Ahead> {
+    fn start_runs(&mut self, before: PendingRuns) -> Option<PendingRuns> {
         loop {
             let from = self.runs.back().map_or(self.rest.start, |run| run.end);
-            let ahead = Ahead {
+            let ahead = PendingRuns {
                 runs: before.runs + self.runs.len(),
                 bytes: before.bytes + (from - self.rest.start),
             };
@@ -207,7 +207,7 @@ impl Open {
 
     /// Returns the range and memory of a run at `from`, if one may start. With reserved memory, a
     /// run may always start when none is in progress.
-    fn next_run(&self, from: u64, ahead: Ahead) -> Option<(Range<u64>, RunMemory)> {
+    fn next_run(&self, from: u64, ahead: PendingRuns) -> Option<(Range<u64>, RunMemory)> {
         let (shared, location) = (&self.reading.shared, self.location());
         match &self.memory {
             Memory::Reserved {
@@ -236,7 +236,12 @@ impl Open {
     }
 
     /// Returns the range of a run at `from`, if `read_ahead` allows another run.
-    fn range_ahead(&self, from: u64, ahead: Ahead, read_ahead: ReadAhead) -> Option<Range<u64>> {
+    fn range_ahead(
+        &self,
+        from: u64,
+        ahead: PendingRuns,
+        read_ahead: ReadAhead,
+    ) -> Option<Range<u64>> {
         let layout = self.location().placement.layout;
         // Earlier runs may be longer or shorter than those of `read_ahead`.
         if ahead.runs >= read_ahead.runs || ahead.bytes >= read_ahead.data_bytes {
@@ -290,9 +295,10 @@ async fn reserve(
     let (layout, len) = (reading.location.placement.layout, reading.location.len);
     let stripes = stripes_with(range, layout);
     let generous = ReadAhead::generous(layout);
-    let wished = generous.memory_needed(layout, len, &stripes);
+    let wanted_bytes = generous.memory_needed(layout, len, &stripes);
     // Long runs could saturate a slow link for seconds.
-    let read_ahead = match reading.far.is_none() && blobs.shared.reads.has_plenty_for(wished) {
+    let read_ahead = match reading.far.is_none() && blobs.shared.reads.has_plenty_for(wanted_bytes)
+    {
         true => generous,
         false => ReadAhead::usual(layout),
     };

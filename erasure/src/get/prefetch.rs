@@ -29,7 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::read_ahead::stripes_with;
 use crate::get::reading::Reading;
 use crate::get::run::{READ_DEADLINE, sources};
-use crate::health::Use;
+use crate::health::Access;
 use crate::location::BlobLocationExt as _;
 use crate::put::quorum::FragmentSet;
 
@@ -257,7 +257,7 @@ fn fragments_to_read(reading: &Reading) -> FragmentSet {
     let k = usize::from(placement.layout.k());
     let is_healthy = |fragment: &usize| {
         let drive = reading.drive(*fragment);
-        drive.is_some_and(|it| !reading.shared.health.suspect(it, Use::Read))
+        drive.is_some_and(|it| !reading.shared.health.is_suspect(it, Access::Read))
     };
     let healthy: FragmentSet = (0..placement.drives.len()).filter(is_healthy).collect();
     let direct = sources((0..k).collect(), healthy, reading.near, k);
@@ -289,7 +289,7 @@ async fn load(
     let _loading = queue.loading.acquire().await;
     let (shared, header) = (&reading.shared, reading.location.header(fragment));
     let count = stripes.end - stripes.start;
-    shared.counting.prefetches.add(1);
+    shared.counters.prefetches.add(1);
     let prefetch = shared.store.prefetch(drive, &header, stripes.start, count);
     let Ok(prefetched) = prefetch.await else {
         return;

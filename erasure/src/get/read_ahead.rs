@@ -54,7 +54,7 @@ const MIN_FAR_BYTES: u64 = 3 * Layout::DEFAULT_BLOCK_LEN as u64 / 2;
 
 /// The number of runs that a reader has not finished, and their remaining bytes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Ahead {
+pub(super) struct PendingRuns {
     pub(super) runs: usize,
     pub(super) bytes: u64,
 }

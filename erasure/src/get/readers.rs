@@ -45,16 +45,16 @@ impl Readers {
     /// Registers a read. Call this before looking up the data's location.
     #[must_use]
     pub fn begin(&self) -> Reader {
-        let mut begun = self.lock();
-        let number = begun.next;
-        begun.next += 1;
-        begun.last = Some(tokio::time::Instant::now());
+        let mut registry = self.lock();
+        let number = registry.next;
+        registry.next += 1;
+        registry.last = Some(tokio::time::Instant::now());
         let read = Read {
             began: Instant::now(),
             version: None,
         };
-        begun.reads.insert(number, read);
-        drop(begun);
+        registry.reads.insert(number, read);
+        drop(registry);
         Reader {
             readers: self.clone(),
             number,

@@ -15,7 +15,7 @@ use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
 use crate::get::Spooling;
 use crate::get::congestion::{Flow, is_far};
-use crate::health::{HEDGE_MAX, HEDGE_MIN, HEDGE_REGION_COPY, Use};
+use crate::health::{Access, HEDGE_MAX, HEDGE_MIN, HEDGE_REGION_COPY};
 use crate::location::fragment_index;
 use crate::put::quorum::FragmentSet;
 
@@ -25,7 +25,7 @@ pub(crate) struct Reading {
     pub(crate) location: BlobLocation,
     /// The fragments in the zone of this process.
     pub(crate) near: FragmentSet,
-    pub(crate) far: Option<Far>,
+    pub(crate) far: Option<FarFragments>,
     /// See [`crate::Blobs::for_region_copies`].
     pub(crate) is_region_copy: bool,
     /// See [`crate::Blobs::through_spool`].
@@ -35,23 +35,23 @@ pub(crate) struct Reading {
     /// Set by a run that waited for a disk, and cleared when its prefetch window is requested
     /// again. See `get/prefetch.rs`.
     pub(crate) has_missed_cache: AtomicBool,
-    found: Mutex<FragmentFindings>,
+    findings: Mutex<FragmentFindings>,
 }
 
 /// The fragments of a blob that are on far (high-latency) drives.
-pub(crate) struct Far {
+pub(crate) struct FarFragments {
     pub(crate) fragments: FragmentSet,
     pub(crate) flow: Arc<Flow>,
     /// The round-trip time to the farthest of these drives that is worth waiting for.
     round_trip: Duration,
 }
 
-impl Far {
+impl FarFragments {
     /// Finds the far fragments of a blob. Fragments on offline nodes count as far if any others do.
     ///
     /// A node that is much slower than enough other nodes does not make the blob far. Its calls
     /// must time out as late, so that the other nodes are read instead.
-    fn of(shared: &Shared, location: &BlobLocation, but: &[usize]) -> Option<Self> {
+    fn of(shared: &Shared, location: &BlobLocation, excluded: &[usize]) -> Option<Self> {
         let (mut fragments, mut distances) = (FragmentSet::default(), Vec::new());
         for (index, drive) in location.placement.drives.iter().enumerate() {
             let measured = drive.and_then(|it| shared.store.round_trip_to(it));
@@ -62,7 +62,7 @@ impl Far {
             }
         }
         if !distances.is_empty()
-            && let Some(needed) = needed_distance(shared, location, but)
+            && let Some(needed) = needed_distance(shared, location, excluded)
         {
             distances.retain(|it| *it <= 2 * needed + HEDGE_MIN);
         }
@@ -77,12 +77,16 @@ impl Far {
 }
 
 /// Returns the round-trip time within which `k` fragments on healthy drives can be reached,
-/// excluding the fragments in `but`.
-fn needed_distance(shared: &Shared, location: &BlobLocation, but: &[usize]) -> Option<Duration> {
+/// excluding the fragments in `excluded`.
+fn needed_distance(
+    shared: &Shared,
+    location: &BlobLocation,
+    excluded: &[usize],
+) -> Option<Duration> {
     let drives = location.placement.drives.iter().enumerate();
     let mut distances: Vec<Duration> = drives
-        .filter_map(|(index, drive)| drive.filter(|_| !but.contains(&index)))
-        .filter(|drive| !shared.health.suspect(*drive, Use::Read))
+        .filter_map(|(index, drive)| drive.filter(|_| !excluded.contains(&index)))
+        .filter(|drive| !shared.health.is_suspect(*drive, Access::Read))
         .filter_map(|drive| Some(shared.store.round_trip_to(drive)?.shortest))
         .collect();
     distances.sort_unstable();
@@ -93,9 +97,9 @@ fn needed_distance(shared: &Shared, location: &BlobLocation, but: &[usize]) -> O
 #[derive(Default)]
 struct FragmentFindings {
     /// Fragments that are not read, because they were never written or are being rebuilt.
-    left_out: BTreeSet<usize>,
+    excluded: BTreeSet<usize>,
     /// Fragments that their drives do not have.
-    gone: BTreeSet<usize>,
+    missing: BTreeSet<usize>,
     reported: BTreeSet<usize>,
     /// The last failure of each fragment.
     failures: BTreeMap<usize, String>,
@@ -112,46 +116,46 @@ pub(crate) struct Unavailable {
 
 /// A requested block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedBlock {
     pub(crate) fragment: usize,
     pub(crate) stripe: u64,
 }
 
 impl Reading {
-    /// Creates the state of a new read. The fragments in `but` are being rebuilt and are not read.
-    pub(crate) fn new(shared: Arc<Shared>, location: BlobLocation, but: &[usize]) -> Self {
-        let mut found = FragmentFindings::default();
+    /// Creates the state of a new read. The fragments in `excluded` are being rebuilt and are not read.
+    pub(crate) fn new(shared: Arc<Shared>, location: BlobLocation, excluded: &[usize]) -> Self {
+        let mut findings = FragmentFindings::default();
         for (index, drive) in location.placement.drives.iter().enumerate() {
             if drive.is_none() {
-                found.left_out.insert(index);
-                found
+                findings.excluded.insert(index);
+                findings
                     .failures
                     .insert(index, "it was never written".to_owned());
             }
         }
-        for &index in but {
-            found.left_out.insert(index);
-            found
+        for &index in excluded {
+            findings.excluded.insert(index);
+            findings
                 .failures
                 .insert(index, "it is being rebuilt".to_owned());
         }
         let placed = location.placement.drives.iter().enumerate();
         let near = placed.filter(|(_, drive)| drive.is_some_and(|it| shared.store.is_near(it)));
         Self {
-            far: Far::of(&shared, &location, but),
+            far: FarFragments::of(&shared, &location, excluded),
             is_region_copy: false,
             has_missed_cache: AtomicBool::new(false),
             spooling: None,
-            is_once: !but.is_empty(),
+            is_once: !excluded.is_empty(),
             near: near.map(|(index, _)| index).collect(),
             shared,
             location,
-            found: Mutex::new(found),
+            findings: Mutex::new(findings),
         }
     }
 
     /// Returns the far-read state if this fragment is on a far drive.
-    pub(crate) fn far_of(&self, fragment: usize) -> Option<&Far> {
+    pub(crate) fn far_of(&self, fragment: usize) -> Option<&FarFragments> {
         self.far
             .as_ref()
             .filter(|it| it.fragments.contains(fragment))
@@ -184,8 +188,8 @@ impl Reading {
         far.flow.route.observe(nodes);
     }
 
-    fn found(&self) -> std::sync::MutexGuard<'_, FragmentFindings> {
-        self.found
+    fn findings(&self) -> std::sync::MutexGuard<'_, FragmentFindings> {
+        self.findings
             .lock()
             .expect("nothing that holds the lock can panic")
     }
@@ -193,31 +197,31 @@ impl Reading {
     /// Returns the drive to read a fragment from, unless the fragment is excluded or known to be
     /// missing.
     pub(crate) fn drive(&self, fragment: usize) -> Option<DriveId> {
-        let is_of_use = {
-            let found = self.found();
-            !found.left_out.contains(&fragment) && !found.gone.contains(&fragment)
+        let is_usable = {
+            let findings = self.findings();
+            !findings.excluded.contains(&fragment) && !findings.missing.contains(&fragment)
         };
-        self.location.placement.drives[fragment].filter(|_| is_of_use)
+        self.location.placement.drives[fragment].filter(|_| is_usable)
     }
 
     /// Records why a fragment, or part of it, could not be read.
     pub(crate) fn failed(&self, fragment: usize, reason: String) {
-        self.found().failures.insert(fragment, reason);
+        self.findings().failures.insert(fragment, reason);
     }
 
-    /// Marks a fragment as missing. It is not requested again until `forget_gone` is called.
-    pub(crate) fn gone(&self, fragment: usize) {
-        self.found().gone.insert(fragment);
+    /// Marks a fragment as missing. It is not requested again until `forget_missing` is called.
+    pub(crate) fn mark_missing(&self, fragment: usize) {
+        self.findings().missing.insert(fragment);
     }
 
     /// Allows the fragments marked as missing to be requested again.
-    pub(crate) fn forget_gone(&self) {
-        self.found().gone.clear();
+    pub(crate) fn forget_missing(&self) {
+        self.findings().missing.clear();
     }
 
     /// Reports a damaged fragment, once.
     pub(crate) fn damaged(&self, fragment: usize, drive: DriveId, damage: Damage) {
-        if !self.found().reported.insert(fragment) {
+        if !self.findings().reported.insert(fragment) {
             return;
         }
         self.shared.observer.report(FragmentReport {
@@ -229,13 +233,13 @@ impl Reading {
 
     /// Returns the fragments that were found damaged.
     pub(crate) fn found_damaged(&self) -> Vec<usize> {
-        self.found().reported.iter().copied().collect()
+        self.findings().reported.iter().copied().collect()
     }
 
     /// Returns the fragment failures so far.
     pub(crate) fn reasons(&self) -> Vec<FragmentFailure> {
-        let found = self.found();
-        let failures = found
+        let findings = self.findings();
+        let failures = findings
             .failures
             .iter()
             .map(|(&index, reason)| FragmentFailure {

@@ -30,8 +30,8 @@ use holdfast_types::{DriveId, ReadBlocks, StoreError};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::failure::Damage;
-use crate::get::reading::{Reading, Unavailable, Wanted};
-use crate::health::Use;
+use crate::get::reading::{Reading, Unavailable, WantedBlock};
+use crate::health::Access;
 use crate::location::BlobLocationExt as _;
 use crate::put::quorum::FragmentSet;
 
@@ -43,13 +43,13 @@ pub(crate) const READ_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The state of one block of the run.
 #[derive(Debug, Clone)]
-enum Cell {
-    Unasked,
-    Asked,
+enum BlockState {
+    NotRequested,
+    Requested,
     /// Requested, but overdue, so other blocks are requested as well.
     Late,
-    Have(Bytes),
-    Bad(Cause),
+    Received(Bytes),
+    Failed(Cause),
 }
 
 /// The reason why a block could not be read.
@@ -58,9 +58,9 @@ enum Cause {
     /// The block is missing or corrupt on its drive.
     Lost,
     /// The drive could not be read, but may be back soon.
-    Away,
+    Offline,
     /// The drive did not respond within [`READ_DEADLINE`].
-    Silent,
+    TimedOut,
 }
 
 /// A pending call to a drive.
@@ -76,14 +76,14 @@ struct Call {
 /// The error is `None` if the call exceeded [`READ_DEADLINE`].
 type CallResult = Result<ReadBlocks, Option<StoreError>>;
 
-struct Answer {
+struct Response {
     call: usize,
     took: Duration,
     result: CallResult,
 }
 
 enum Event {
-    Answer(Answer),
+    Response(Response),
     /// The call with this number is late. The future yields its eventual response.
     Late(usize, BoxFuture<'static, Event>),
     /// The call with this number was not sent.
@@ -95,11 +95,11 @@ pub(crate) struct Run {
     reading: Arc<Reading>,
     first: u64,
     /// Indexed by stripe within the run, then by fragment.
-    cells: Vec<Vec<Cell>>,
-    wanted: VecDeque<Wanted>,
+    blocks_by_stripe: Vec<Vec<BlockState>>,
+    wanted: VecDeque<WantedBlock>,
     begun: Begun,
     calls: Vec<Option<Call>>,
-    answers: FuturesUnordered<BoxFuture<'static, Event>>,
+    responses: FuturesUnordered<BoxFuture<'static, Event>>,
 }
 
 impl Run {
@@ -107,45 +107,49 @@ impl Run {
     pub(crate) fn start(
         reading: Arc<Reading>,
         stripes: Range<u64>,
-        wanted: impl IntoIterator<Item = Wanted>,
+        wanted: impl IntoIterator<Item = WantedBlock>,
         begun: Begun,
     ) -> Self {
         let width = usize::from(reading.location.placement.layout.width());
-        let unknown: Vec<Cell> = (0..width)
+        let unknown: Vec<BlockState> = (0..width)
             .map(|index| match reading.drive(index) {
-                Some(_) => Cell::Unasked,
-                None => Cell::Bad(Cause::Lost),
+                Some(_) => BlockState::NotRequested,
+                None => BlockState::Failed(Cause::Lost),
             })
             .collect();
         let mut run = Self {
             first: stripes.start,
-            cells: stripes.map(|_| unknown.clone()).collect(),
+            blocks_by_stripe: stripes.map(|_| unknown.clone()).collect(),
             wanted: wanted.into_iter().collect(),
             begun,
             calls: Vec::new(),
-            answers: FuturesUnordered::new(),
+            responses: FuturesUnordered::new(),
             reading,
         };
-        run.ask_for_wanted();
+        run.request_wanted();
         run
     }
 
     /// Returns the next wanted block, or `None` after the last block or an error.
-    pub(crate) async fn next(&mut self) -> Option<Result<(Wanted, Bytes), Unavailable>> {
+    pub(crate) async fn next(&mut self) -> Option<Result<(WantedBlock, Bytes), Unavailable>> {
         let wanted = *self.wanted.front()?;
         let at = self.row(wanted.stripe);
-        let mut asked_again = 0;
+        let mut retries = 0;
         loop {
-            if let Cell::Have(block) = &self.cells[at][wanted.fragment] {
+            if let BlockState::Received(block) = &self.blocks_by_stripe[at][wanted.fragment] {
                 let block = block.clone();
                 self.wanted.pop_front();
                 self.begun = Begun::Yes;
                 return Some(Ok((wanted, block)));
             }
-            match self.mend().await {
-                Ok(()) if matches!(self.cells[at][wanted.fragment], Cell::Have(_)) => {}
+            match self.recover_blocks().await {
+                Ok(())
+                    if matches!(
+                        self.blocks_by_stripe[at][wanted.fragment],
+                        BlockState::Received(_)
+                    ) => {}
                 Ok(()) => self.wait().await,
-                Err(_) if self.ask_again(wanted, asked_again).await => asked_again += 1,
+                Err(_) if self.retry(wanted, retries).await => retries += 1,
                 Err(unavailable) => {
                     self.wanted.clear();
                     return Some(Err(unavailable));
@@ -159,50 +163,53 @@ impl Run {
     }
 
     /// Requests the wanted blocks, or nearer blocks to rebuild them from. Skips suspect drives.
-    fn ask_for_wanted(&mut self) {
+    fn request_wanted(&mut self) {
         let mut by_row: BTreeMap<usize, FragmentSet> = BTreeMap::new();
         for wanted in &self.wanted {
             let row = by_row.entry(self.row(wanted.stripe)).or_default();
             row.insert(wanted.fragment);
         }
         let near = self.reading.near;
-        let of_use = match near.is_empty() {
+        let candidates = match near.is_empty() {
             true => by_row
                 .values()
                 .fold(FragmentSet::default(), |all, row| all.union(*row)),
             false => (0..self.reading.location.placement.drives.len()).collect(),
         };
         let health = &self.reading.shared.health;
-        let is_well = |&fragment: &usize| {
+        let is_healthy = |&fragment: &usize| {
             let drive = self.reading.drive(fragment);
-            drive.is_some_and(|drive| !health.suspect(drive, Use::Read))
+            drive.is_some_and(|drive| !health.is_suspect(drive, Access::Read))
         };
-        let well: FragmentSet = of_use.iter().filter(is_well).collect();
+        let healthy: FragmentSet = candidates.iter().filter(is_healthy).collect();
         let mut by_fragment: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (row, wanted) in by_row {
-            for fragment in sources(wanted, well, near, self.k()).iter() {
+            for fragment in sources(wanted, healthy, near, self.k()).iter() {
                 by_fragment.entry(fragment).or_default().push(row);
             }
         }
         for (fragment, rows) in by_fragment {
-            self.ask(fragment, &rows);
+            self.request(fragment, &rows);
         }
     }
 
     /// Requests a fragment's blocks that were not requested yet, consecutive ones in one call. If
     /// another run has found the fragment missing, marks them as lost without a call.
-    fn ask(&mut self, fragment: usize, rows: &[usize]) {
+    fn request(&mut self, fragment: usize, rows: &[usize]) {
         let drive = self.reading.drive(fragment);
         let mut open: Option<Range<usize>> = None;
         for &row in rows {
-            if !matches!(self.cells[row][fragment], Cell::Unasked) {
+            if !matches!(
+                self.blocks_by_stripe[row][fragment],
+                BlockState::NotRequested
+            ) {
                 continue;
             }
             let Some(drive) = drive else {
-                self.cells[row][fragment] = Cell::Bad(Cause::Lost);
+                self.blocks_by_stripe[row][fragment] = BlockState::Failed(Cause::Lost);
                 continue;
             };
-            self.cells[row][fragment] = Cell::Asked;
+            self.blocks_by_stripe[row][fragment] = BlockState::Requested;
             open = Some(match open {
                 Some(range) if range.end == row => range.start..row + 1,
                 Some(range) => {
@@ -218,7 +225,7 @@ impl Run {
     }
 
     fn call(&mut self, fragment: usize, drive: DriveId, stripes: Range<usize>) {
-        self.reading.shared.counting.reads.add(1);
+        self.reading.shared.counters.reads.add(1);
         let reading = &self.reading;
         let (started, hedge_after) = (Instant::now(), reading.hedge_after(fragment));
         let store = Arc::clone(&reading.shared.store);
@@ -250,7 +257,7 @@ impl Run {
                 Err(_) => Err(None),
             }
         };
-        self.answers.push(match admit {
+        self.responses.push(match admit {
             Some(admit) => {
                 let shared = Arc::clone(&reading.shared);
                 let has_stalled = move || shared.health.last_late_read(drive) > Some(started);
@@ -258,25 +265,25 @@ impl Run {
             }
             None => Box::pin(read.map(move |result| {
                 let took = started.elapsed();
-                Event::Answer(Answer { call, took, result })
+                Event::Response(Response { call, took, result })
             })),
         });
     }
 
-    /// Waits until a response arrives or a call becomes late. Call this only after [`Run::mend`]
+    /// Waits until a response arrives or a call becomes late. Call this only after [`Run::recover_blocks`]
     /// has ensured that a response is pending.
     async fn wait(&mut self) {
-        let late = |cell: &Cell| matches!(cell, Cell::Asked);
+        let late = |state: &BlockState| matches!(state, BlockState::Requested);
         let next_late = self
             .calls
             .iter()
             .flatten()
-            .filter(|call| late(&self.cells[call.stripes.start][call.fragment]))
+            .filter(|call| late(&self.blocks_by_stripe[call.stripes.start][call.fragment]))
             .filter_map(|call| call.late_at)
             .min();
         tokio::select! {
             biased;
-            Some(answer) = self.answers.next() => self.take(answer),
+            Some(response) = self.responses.next() => self.take(response),
             () = sleep_until(next_late.unwrap_or_else(Instant::now)), if next_late.is_some() => {
                 self.mark_late(Instant::now());
             }
@@ -290,83 +297,86 @@ impl Run {
             .flatten()
             .filter(|call| call.late_at.is_some_and(|it| it <= now))
         {
-            let mut newly = false;
+            let mut is_newly_late = false;
             for row in call.stripes.clone() {
-                let cell = &mut self.cells[row][call.fragment];
-                if matches!(cell, Cell::Asked) {
-                    *cell = Cell::Late;
-                    newly = true;
+                let state = &mut self.blocks_by_stripe[row][call.fragment];
+                if matches!(state, BlockState::Requested) {
+                    *state = BlockState::Late;
+                    is_newly_late = true;
                 }
             }
-            if newly {
-                self.reading.shared.counting.reads_late.add(1);
-                self.reading.shared.health.late(call.drive, Use::Read);
+            if is_newly_late {
+                self.reading.shared.counters.reads_late.add(1);
+                self.reading.shared.health.late(call.drive, Access::Read);
             }
         }
     }
 
     fn take(&mut self, event: Event) {
         match event {
-            Event::Answer(answer) => self.take_answer(answer),
-            Event::Late(call, answer) => {
+            Event::Response(response) => self.handle_response(response),
+            Event::Late(call, response) => {
                 let now = Instant::now();
                 let call = self.calls[call].as_mut();
                 call.expect("its answer follows").late_at = Some(now);
-                self.answers.push(answer);
+                self.responses.push(response);
                 self.mark_late(now);
             }
             Event::Withdrawn(call) => {
                 let call = self.calls[call].take().expect("a call ends once");
-                self.set(&call, |_| Cell::Unasked);
+                self.set(&call, |_| BlockState::NotRequested);
             }
         }
     }
 
-    fn take_answer(&mut self, answer: Answer) {
-        let call = self.calls[answer.call]
+    fn handle_response(&mut self, response: Response) {
+        let call = self.calls[response.call]
             .take()
             .expect("a call is answered once");
-        match answer.result {
+        match response.result {
             Ok(read) => {
-                self.reading.call_took(call.fragment, answer.took);
+                self.reading.call_took(call.fragment, response.took);
                 if call.late_at.is_none_or(|it| Instant::now() < it) {
-                    self.reading.shared.health.good(call.drive, Use::Read);
+                    self.reading
+                        .shared
+                        .health
+                        .succeeded(call.drive, Access::Read);
                 }
-                self.take_blocks(&call, read.blocks);
+                self.handle_blocks(&call, read.blocks);
             }
             Err(error) => {
-                self.reading.shared.counting.reads_failed.add(1);
-                let cause = self.take_error(&call, error);
-                self.set(&call, |_| Cell::Bad(cause));
+                self.reading.shared.counters.reads_failed.add(1);
+                let cause = self.handle_error(&call, error);
+                self.set(&call, |_| BlockState::Failed(cause));
             }
         }
     }
 
-    fn take_blocks(&mut self, call: &Call, blocks: Vec<Option<Bytes>>) {
+    fn handle_blocks(&mut self, call: &Call, blocks: Vec<Option<Bytes>>) {
         let header = self.reading.location.header(call.fragment);
         let mut blocks = blocks.into_iter();
-        let mut rotten = 0_usize;
+        let mut corrupt = 0_usize;
         let first = self.first;
         self.set(call, |row| {
             let expected = header.block_len(first + row as u64) as usize;
             match blocks.next().flatten() {
-                Some(block) if block.len() == expected => Cell::Have(block),
+                Some(block) if block.len() == expected => BlockState::Received(block),
                 _ => {
-                    rotten += 1;
-                    Cell::Bad(Cause::Lost)
+                    corrupt += 1;
+                    BlockState::Failed(Cause::Lost)
                 }
             }
         });
-        if rotten > 0 {
-            self.reading.shared.counting.blocks_rotten.add(rotten);
-            let reason = format!("{rotten} blocks do not match their checksums");
+        if corrupt > 0 {
+            self.reading.shared.counters.blocks_rotten.add(corrupt);
+            let reason = format!("{corrupt} blocks do not match their checksums");
             self.reading.failed(call.fragment, reason);
             self.reading
                 .damaged(call.fragment, call.drive, Damage::Corrupt);
         }
     }
 
-    fn take_error(&self, call: &Call, error: Option<StoreError>) -> Cause {
+    fn handle_error(&self, call: &Call, error: Option<StoreError>) -> Cause {
         let Call {
             fragment, drive, ..
         } = *call;
@@ -381,22 +391,22 @@ impl Run {
         reading.failed(fragment, reason);
         match error {
             Some(StoreError::NotFound { .. }) => {
-                reading.gone(fragment);
+                reading.mark_missing(fragment);
                 reading.damaged(fragment, drive, Damage::Missing);
                 Cause::Lost
             }
             Some(StoreError::Corrupt { .. }) => {
-                reading.gone(fragment);
+                reading.mark_missing(fragment);
                 reading.damaged(fragment, drive, Damage::Corrupt);
                 Cause::Lost
             }
             Some(StoreError::Unavailable { .. } | StoreError::Io { .. }) => {
-                reading.shared.health.failed(drive, Use::Read);
-                Cause::Away
+                reading.shared.health.failed(drive, Access::Read);
+                Cause::Offline
             }
             None => {
-                reading.shared.health.failed(drive, Use::Read);
-                Cause::Silent
+                reading.shared.health.failed(drive, Access::Read);
+                Cause::TimedOut
             }
             Some(error @ (StoreError::Exists { .. } | StoreError::Contract(_))) => {
                 tracing::error!(%error, "a read was rejected as invalid");
@@ -406,12 +416,12 @@ impl Run {
     }
 
     /// Updates the cells of a call, except those that already have their block.
-    fn set(&mut self, call: &Call, mut to: impl FnMut(usize) -> Cell) {
+    fn set(&mut self, call: &Call, mut to: impl FnMut(usize) -> BlockState) {
         for row in call.stripes.clone() {
             let new = to(row);
-            let cell = &mut self.cells[row][call.fragment];
-            if !matches!(cell, Cell::Have(_)) {
-                *cell = new;
+            let state = &mut self.blocks_by_stripe[row][call.fragment];
+            if !matches!(state, BlockState::Received(_)) {
+                *state = new;
             }
         }
     }
@@ -420,7 +430,10 @@ impl Run {
         usize::from(self.reading.location.placement.layout.k())
     }
 
-    fn count(&self, row: usize, which: impl Fn(&Cell) -> bool) -> usize {
-        self.cells[row].iter().filter(|cell| which(cell)).count()
+    fn count(&self, row: usize, which: impl Fn(&BlockState) -> bool) -> usize {
+        self.blocks_by_stripe[row]
+            .iter()
+            .filter(|state| which(state))
+            .count()
     }
 }

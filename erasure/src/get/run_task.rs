@@ -16,14 +16,14 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::download::{Spare, Watch};
+use super::download::{SlowClientWatch, Spare};
 use super::prefetch::Loaded;
 use super::read_ahead::{memory_of_range, stripes_with};
-use super::speed::Pace;
+use super::speed::SpeedClass;
 use super::spooled::SpooledRun;
 use super::{GetError, acquire};
 use crate::budget::{Share, Sharer};
-use crate::get::reading::{Reading, Wanted};
+use crate::get::reading::{Reading, WantedBlock};
 use crate::get::run::{Begun, Run};
 
 /// A read of one stripe that takes longer has probably missed the page cache of a busy hard disk.
@@ -40,13 +40,13 @@ pub(super) enum RunMemory {
         /// Held only while the run is being read. Far runs are limited by their route's window
         /// instead.
         in_flight: Option<Share>,
-        watch: Watch,
+        watch: SlowClientWatch,
     },
     /// Spare memory, held until the run's last block is consumed.
     Extra(Spare),
     /// The task waits for the memory and releases it once the blocks are read. The blocks then no
     /// longer count against the budget.
-    Awaited(Sharer, Pace),
+    Awaited(Sharer, SpeedClass),
 }
 
 /// A task that reads one run. Dropping it aborts the task.
@@ -79,7 +79,7 @@ impl RunTask {
                 watch,
             } => (Some(spare), Some((in_flight, watch)), None),
             RunMemory::Extra(spare) => (Some(spare), None, None),
-            RunMemory::Awaited(sharer, pace) => (None, None, Some((sharer, pace))),
+            RunMemory::Awaited(sharer, speed_class) => (None, None, Some((sharer, speed_class))),
         };
         let end = range.end;
         // Tasks start in any order, but calls to far drives must be queued in byte order.
@@ -152,17 +152,17 @@ async fn await_memory(
     reading: &Reading,
     range: &Range<u64>,
     begun: Begun,
-    waiter: Option<(Sharer, Pace)>,
+    waiter: Option<(Sharer, SpeedClass)>,
 ) -> Result<(Option<Share>, Option<[Share; 2]>), GetError> {
-    let Some((sharer, pace)) = waiter else {
+    let Some((sharer, speed_class)) = waiter else {
         return Ok((None, None));
     };
     let (shared, needed) = (&reading.shared, memory_of_range(&reading.location, range));
     let limits = &shared.downloads;
-    let (pieces, turns) = match (&reading.far, pace) {
+    let (pieces, turns) = match (&reading.far, speed_class) {
         (Some(_), _) => (&limits.far_pieces_in_flight, None),
-        (None, Pace::Slow) => (&limits.slow_pieces_in_flight, Some(&limits.slow_turns)),
-        (None, Pace::New) => (&limits.new_pieces_in_flight, None),
+        (None, SpeedClass::Slow) => (&limits.slow_pieces_in_flight, Some(&limits.slow_turns)),
+        (None, SpeedClass::New) => (&limits.new_pieces_in_flight, None),
         (None, _) => (&limits.pieces_in_flight, None),
     };
     let in_flight = acquire(pieces, needed, sharer, begun).await?;
@@ -218,8 +218,8 @@ pub(super) async fn read_in_place(
     next_part(&mut run, part, range).await
 }
 
-pub(super) fn wanted(part: &Block) -> Wanted {
-    Wanted {
+pub(super) fn wanted(part: &Block) -> WantedBlock {
+    WantedBlock {
         fragment: usize::from(part.fragment),
         stripe: part.stripe,
     }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::blobs::Blobs;
 use crate::get::congestion::{Flow, Permit, is_far};
-use crate::health::Use;
+use crate::health::Access;
 use crate::location::BlobLocationExt as _;
 
 /// Base timeout of a call. Each fragment adds [`TIMEOUT_PER_FRAGMENT`].
@@ -28,7 +28,7 @@ const TIMEOUT_PER_FRAGMENT: Duration = Duration::from_millis(20);
 #[derive(Default)]
 struct Call {
     /// The index of each fragment's blob in the request.
-    places: Vec<usize>,
+    positions: Vec<usize>,
     headers: Vec<FragmentHeader>,
 }
 
@@ -55,12 +55,12 @@ impl Blobs {
         let reads = join_all(reads).await;
         let mut blobs = vec![None; locations.len()];
         for (call, blocks) in calls.values().zip(reads) {
-            for (place, block) in call.places.iter().zip(blocks) {
+            for (position, block) in call.positions.iter().zip(blocks) {
                 self.shared
-                    .counting
+                    .counters
                     .bytes_got
                     .add(block.as_ref().map_or(0, Bytes::len));
-                blobs[*place] = block;
+                blobs[*position] = block;
             }
         }
         blobs
@@ -71,7 +71,7 @@ impl Blobs {
     fn plan_calls(&self, locations: &[&BlobLocation]) -> BTreeMap<DriveId, Call> {
         let mut calls = BTreeMap::<DriveId, Call>::new();
         let mut ranks = BTreeMap::new();
-        for (place, location) in locations.iter().enumerate() {
+        for (position, location) in locations.iter().enumerate() {
             if !Self::is_small(location) {
                 continue;
             }
@@ -79,14 +79,14 @@ impl Blobs {
             let copies = copies.filter_map(|(index, drive)| Some((index, (*drive)?)));
             let best = copies.min_by_key(|(_, drive)| {
                 let rank = *ranks.entry(*drive).or_insert_with(|| {
-                    let is_suspect = self.shared.health.suspect(*drive, Use::Read);
+                    let is_suspect = self.shared.health.is_suspect(*drive, Access::Read);
                     (is_suspect, !self.shared.store.is_near(*drive))
                 });
                 (rank, !calls.contains_key(drive))
             });
             if let Some((index, drive)) = best {
                 let call = calls.entry(drive).or_default();
-                call.places.push(place);
+                call.positions.push(position);
                 call.headers.push(location.header(index));
             }
         }
@@ -121,7 +121,7 @@ impl Blobs {
                 blocks
             }
             Ok(Err(_)) | Err(_) => {
-                self.shared.health.failed(drive, Use::Read);
+                self.shared.health.failed(drive, Access::Read);
                 Vec::new()
             }
         }

@@ -15,13 +15,13 @@ const FAST_BYTES_PER_SEC: u64 = 4 << 20;
 /// The size of the bucket: how far a client may fall behind that rate, or pause.
 pub(super) const MAX_LAG: Duration = Duration::from_millis(500);
 /// A client that has consumed this much without lagging is fast. Socket buffers alone absorb less.
-const PROOF_BYTES: u64 = 4 << 20;
-/// How long a download is [`Pace::New`] after its first block.
+const MIN_FAST_BYTES: u64 = 4 << 20;
+/// How long a download is [`SpeedClass::New`] after its first block.
 const TRIAL_TIME: Duration = Duration::from_secs(2);
 
 /// A client's speed, in the classes that decide its read-ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum SpeedClass {
     /// The download has just begun, and the client has consumed too little to be classified.
     #[default]
     New,
@@ -40,67 +40,69 @@ pub(crate) struct Speed(Mutex<Meter>);
 
 #[derive(Debug, Default)]
 struct Meter {
-    pace: Pace,
+    class: SpeedClass,
     lag: Duration,
     /// Bytes consumed since the client was last slow.
-    taken_bytes: u64,
+    consumed_bytes: u64,
     /// When the last block was returned, and its length. `None` while the client waits for the
     /// server.
-    handed: Option<(Instant, u64)>,
-    first_handed_at: Option<Instant>,
+    last_sent: Option<(Instant, u64)>,
+    first_sent_at: Option<Instant>,
 }
 
 impl Speed {
     /// Records that the client was given a block.
-    pub(super) fn handed(&self, bytes: usize) {
+    pub(super) fn record_block_sent(&self, bytes: usize) {
         let (mut meter, now) = (self.0.lock(), Instant::now());
-        meter.handed = Some((now, bytes as u64));
-        meter.first_handed_at.get_or_insert(now);
+        meter.last_sent = Some((now, bytes as u64));
+        meter.first_sent_at.get_or_insert(now);
     }
 
     /// Records that the client requested the next block.
-    pub(super) fn asked(&self) {
+    pub(super) fn record_block_requested(&self) {
         let mut meter = self.0.lock();
         let lag = meter.current_lag();
-        let Some((_, bytes)) = meter.handed.take() else {
+        let Some((_, bytes)) = meter.last_sent.take() else {
             return;
         };
         meter.lag = lag.min(MAX_LAG);
-        meter.taken_bytes += bytes;
+        meter.consumed_bytes += bytes;
         let is_past_trial = meter
-            .first_handed_at
+            .first_sent_at
             .is_some_and(|at| at.elapsed() >= TRIAL_TIME);
-        meter.pace = match meter.pace {
-            _ if lag >= MAX_LAG => Pace::Slow,
-            Pace::Slow if lag.is_zero() => Pace::Recovering,
-            Pace::New | Pace::Unknown | Pace::Recovering if meter.taken_bytes >= PROOF_BYTES => {
-                Pace::Fast
+        meter.class = match meter.class {
+            _ if lag >= MAX_LAG => SpeedClass::Slow,
+            SpeedClass::Slow if lag.is_zero() => SpeedClass::Recovering,
+            SpeedClass::New | SpeedClass::Unknown | SpeedClass::Recovering
+                if meter.consumed_bytes >= MIN_FAST_BYTES =>
+            {
+                SpeedClass::Fast
             }
-            Pace::New if is_past_trial => Pace::Unknown,
+            SpeedClass::New if is_past_trial => SpeedClass::Unknown,
             same => same,
         };
-        if meter.pace == Pace::Slow {
-            meter.taken_bytes = 0;
+        if meter.class == SpeedClass::Slow {
+            meter.consumed_bytes = 0;
         }
     }
 
     /// Returns the current speed class, taking an ongoing pause into account.
-    pub(super) fn pace(&self) -> Pace {
+    pub(super) fn class(&self) -> SpeedClass {
         let meter = self.0.lock();
         match meter.current_lag() >= MAX_LAG {
-            true => Pace::Slow,
-            false => meter.pace,
+            true => SpeedClass::Slow,
+            false => meter.class,
         }
     }
 }
 
 impl Meter {
     fn current_lag(&self) -> Duration {
-        let Some((handed_at, bytes)) = self.handed else {
+        let Some((sent_at, bytes)) = self.last_sent else {
             return self.lag;
         };
         let allowed = Duration::from_micros(bytes * 1_000_000 / FAST_BYTES_PER_SEC);
-        (self.lag + handed_at.elapsed()).saturating_sub(allowed)
+        (self.lag + sent_at.elapsed()).saturating_sub(allowed)
     }
 }
 
@@ -111,31 +113,35 @@ mod tests {
     use super::*;
 
     /// Simulates a client that consumes blocks of 128 KiB in `each_ms` milliseconds each.
-    async fn take(speed: &Speed, blocks: usize, each_ms: u64) -> Pace {
+    async fn take(speed: &Speed, blocks: usize, each_ms: u64) -> SpeedClass {
         for _ in 0..blocks {
-            speed.handed(128 << 10);
+            speed.record_block_sent(128 << 10);
             advance(Duration::from_millis(each_ms)).await;
-            speed.asked();
+            speed.record_block_requested();
         }
-        speed.pace()
+        speed.class()
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_pace_follows_the_client_and_not_the_drives() {
         let speed = Speed::default();
-        assert_eq!(take(&speed, 30, 20).await, Pace::New);
+        assert_eq!(take(&speed, 30, 20).await, SpeedClass::New);
         advance(TRIAL_TIME).await;
-        assert_eq!(take(&speed, 1, 20).await, Pace::Unknown);
-        assert_eq!(take(&speed, 1, 20).await, Pace::Fast);
+        assert_eq!(take(&speed, 1, 20).await, SpeedClass::Unknown);
+        assert_eq!(take(&speed, 1, 20).await, SpeedClass::Fast);
         advance(Duration::from_secs(60)).await;
-        assert_eq!(speed.pace(), Pace::Fast, "it waited for a drive");
-        assert_eq!(take(&speed, 1, 400).await, Pace::Fast, "one short pause");
-        assert_eq!(take(&speed, 10, 60).await, Pace::Slow, "2 MB/s");
-        assert_eq!(take(&speed, 15, 0).await, Pace::Slow, "a short burst");
-        assert_eq!(take(&speed, 1, 0).await, Pace::Recovering);
-        assert_eq!(take(&speed, 32, 0).await, Pace::Fast);
-        speed.handed(128 << 10);
+        assert_eq!(speed.class(), SpeedClass::Fast, "it waited for a drive");
+        assert_eq!(
+            take(&speed, 1, 400).await,
+            SpeedClass::Fast,
+            "one short pause"
+        );
+        assert_eq!(take(&speed, 10, 60).await, SpeedClass::Slow, "2 MB/s");
+        assert_eq!(take(&speed, 15, 0).await, SpeedClass::Slow, "a short burst");
+        assert_eq!(take(&speed, 1, 0).await, SpeedClass::Recovering);
+        assert_eq!(take(&speed, 32, 0).await, SpeedClass::Fast);
+        speed.record_block_sent(128 << 10);
         advance(2 * MAX_LAG).await;
-        assert_eq!(speed.pace(), Pace::Slow, "during a pause");
+        assert_eq!(speed.class(), SpeedClass::Slow, "during a pause");
     }
 }

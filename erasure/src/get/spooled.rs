@@ -172,10 +172,10 @@ impl SpooledRun {
                 Event::LookedUp(numbers, None) => {
                     events.push(self.fetch(parts, numbers, begun, None))
                 }
-                Event::LookedUp(numbers, Some((found, claim))) => {
+                Event::LookedUp(numbers, Some((states, claim))) => {
                     let (mut claimed, mut pending) = (Vec::new(), Vec::new());
-                    for (number, found) in numbers.into_iter().zip(found) {
-                        match found {
+                    for (number, states) in numbers.into_iter().zip(states) {
+                        match states {
                             Spooled::Here(block) => {
                                 self.reader
                                     .hit_bytes
@@ -215,11 +215,11 @@ impl SpooledRun {
 
     async fn look_up(&self, parts: &[Block], numbers: Numbers, wait: Wait) -> Event {
         let extents = Vec::from_iter(numbers.iter().map(|it| extent(&parts[*it])));
-        let found = self
+        let states = self
             .spool
             .look_up(self.reading.location.blob, &extents, wait)
             .await;
-        Event::LookedUp(numbers, found)
+        Event::LookedUp(numbers, states)
     }
 
     async fn await_claimant(&self, parts: &[Block], numbers: Numbers, began: Instant) -> Event {

@@ -19,7 +19,7 @@ use super::weight;
 
 /// Pools up to this size use no groups. They have few drive sets anyway, and would have too few
 /// groups to fill evenly.
-const MOST_DRIVES_WITHOUT_GROUPS: usize = 16;
+const MAX_DRIVES_WITHOUT_GROUPS: usize = 16;
 /// At 4+2 a drive is in about a hundred groups or more, which gives it its share of writes within about a tenth.
 const GROUPS_PER_DRIVE: usize = 16;
 
@@ -30,7 +30,7 @@ pub(crate) struct Group(u64);
 impl Group {
     /// Returns the number of groups for a pool of this size, or `None` if the pool uses no groups.
     pub(crate) const fn count(pool_drives: usize) -> Option<usize> {
-        match pool_drives > MOST_DRIVES_WITHOUT_GROUPS {
+        match pool_drives > MAX_DRIVES_WITHOUT_GROUPS {
             true => Some(GROUPS_PER_DRIVE * pool_drives.next_power_of_two()),
             false => None,
         }

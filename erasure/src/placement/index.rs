@@ -21,11 +21,12 @@ use rand::seq::SliceRandom as _;
 use super::draw::first_of;
 use super::groups::{Group, RankInput};
 use super::{
-    MAX_SPARES, PlacementRequest, Plan, TooFewDrives, meets, place, place_by, room_for, weight,
+    MAX_SPARES, PlacementRequest, Plan, TooFewDrives, meets_write_rule, place, place_by,
+    space_needed, weight,
 };
 
 /// Number of unsuitable draws after which falling back to `place` is cheaper.
-const MOST_REFUSED: usize = 32;
+const MAX_REFUSED: usize = 32;
 
 /// A cache of the index of each pool that was written to since the drives last changed.
 #[derive(Debug, Default)]
@@ -34,13 +35,13 @@ pub(crate) struct DriveIndexCache(Mutex<Vec<Arc<DriveIndex>>>);
 impl DriveIndexCache {
     /// Returns the index of a pool. Rebuilds it if `drives` is not the list from the previous call.
     pub(crate) fn of(&self, drives: &Arc<Vec<Drive>>, pool: &Pool) -> Arc<DriveIndex> {
-        let mut kept = self.0.lock();
-        kept.retain(|index| Arc::ptr_eq(&index.drives, drives));
-        if let Some(index) = kept.iter().find(|index| index.pool == *pool) {
+        let mut cached = self.0.lock();
+        cached.retain(|index| Arc::ptr_eq(&index.drives, drives));
+        if let Some(index) = cached.iter().find(|index| index.pool == *pool) {
             return Arc::clone(index);
         }
         let index = Arc::new(DriveIndex::new(Arc::clone(drives), pool));
-        kept.push(Arc::clone(&index));
+        cached.push(Arc::clone(&index));
         index
     }
 }
@@ -104,7 +105,7 @@ impl DriveIndex {
     /// Chooses drives for one blob by the rules of [`place`]. It does not hold `rng` while it ranks a large pool.
     pub(crate) fn plan(
         &self,
-        want: &PlacementRequest<'_>,
+        request: &PlacementRequest<'_>,
         avoid: impl Fn(DriveId) -> bool,
         rng: &Mutex<impl Rng>,
     ) -> Result<Plan, TooFewDrives> {
@@ -112,14 +113,14 @@ impl DriveIndex {
         let group = Group::draw(self.pool_drives, &mut *rng());
         let Some(group) = group else {
             let rng = &mut *rng();
-            return match self.draw(want, &avoid, rng) {
+            return match self.draw(request, &avoid, rng) {
                 Some(plan) => Ok(plan),
-                None => place(&self.drives, want, &avoid, rng),
+                None => place(&self.drives, request, &avoid, rng),
             };
         };
-        let mut plan = match self.of_group(group, want, &avoid) {
+        let mut plan = match self.of_group(group, request, &avoid) {
             Some(plan) => plan,
-            None => place_by(&self.drives, want, &avoid, &mut |drives, among| {
+            None => place_by(&self.drives, request, &avoid, &mut |drives, among| {
                 group.choose(drives, among)
             })?,
         };
@@ -134,11 +135,11 @@ impl DriveIndex {
     pub(super) fn of_group(
         &self,
         group: Group,
-        want: &PlacementRequest<'_>,
+        request: &PlacementRequest<'_>,
         avoid: impl Fn(DriveId) -> bool,
     ) -> Option<Plan> {
-        let wanted = usize::from(want.layout.width()) + MAX_SPARES;
-        let room = room_for(want.layout.fragment_len(want.blob_len));
+        let wanted = usize::from(request.layout.width()) + MAX_SPARES;
+        let needed_bytes = space_needed(request.layout.fragment_len(request.blob_len));
         let first_of = |node: &Node, seen: &[usize]| {
             let all = node
                 .drives
@@ -148,12 +149,13 @@ impl DriveIndex {
             group.first(all.filter(|(at, _)| !seen.contains(at)))
         };
         let mut firsts: Vec<_> = self.nodes.iter().map(|it| first_of(it, &[])).collect();
-        let (mut of_zone, mut of_node) = (vec![0_usize; self.zones], vec![0_usize; firsts.len()]);
+        let (mut zone_counts, mut node_counts) =
+            (vec![0_usize; self.zones], vec![0_usize; firsts.len()]);
         let (mut seen, mut picked) = (Vec::with_capacity(wanted), Vec::with_capacity(wanted));
         while picked.len() < wanted {
             let ranks = firsts.iter().enumerate().filter_map(|(node, first)| {
                 let (at, score) = (*first)?;
-                let load = (of_zone[self.nodes[node].zone], of_node[node]);
+                let load = (zone_counts[self.nodes[node].zone], node_counts[node]);
                 // The bit patterns of positive floats sort in the order of their values.
                 Some((load, score.abs().to_bits(), node, at))
             });
@@ -163,26 +165,26 @@ impl DriveIndex {
             seen.push(at);
             firsts[node] = first_of(&self.nodes[node], &seen);
             let drive = &self.drives[at];
-            if drive.free_bytes >= room && !avoid(drive.id) {
-                of_node[node] += 1;
-                of_zone[self.nodes[node].zone] += 1;
+            if drive.free_bytes >= needed_bytes && !avoid(drive.id) {
+                node_counts[node] += 1;
+                zone_counts[self.nodes[node].zone] += 1;
                 picked.push(drive.clone());
-            } else if seen.len() - picked.len() > MOST_REFUSED {
+            } else if seen.len() - picked.len() > MAX_REFUSED {
                 return None;
             }
         }
-        complete_plan(picked, want)
+        complete_plan(picked, request)
     }
 
     /// Chooses drives for one blob, none of which `avoid` names.
     pub(crate) fn draw(
         &self,
-        want: &PlacementRequest<'_>,
+        request: &PlacementRequest<'_>,
         avoid: impl Fn(DriveId) -> bool,
         rng: &mut impl Rng,
     ) -> Option<Plan> {
-        let width = usize::from(want.layout.width());
-        let room = room_for(want.layout.fragment_len(want.blob_len));
+        let width = usize::from(request.layout.width());
+        let needed_bytes = space_needed(request.layout.fragment_len(request.blob_len));
         let mut left = DrawState::of(self);
         let mut picked: Vec<Drive> = Vec::with_capacity(width + MAX_SPARES);
         let mut refused = 0;
@@ -191,31 +193,31 @@ impl DriveIndex {
         {
             left.remove(node, at);
             let drive = &self.drives[at];
-            if drive.free_bytes >= room && !avoid(drive.id) {
-                left.of_node[node] += 1;
-                left.of_zone[self.nodes[node].zone] += 1;
+            if drive.free_bytes >= needed_bytes && !avoid(drive.id) {
+                left.node_counts[node] += 1;
+                left.zone_counts[self.nodes[node].zone] += 1;
                 picked.push(drive.clone());
             } else {
                 refused += 1;
-                if refused > MOST_REFUSED {
+                if refused > MAX_REFUSED {
                     return None;
                 }
             }
         }
-        complete_plan(picked, want)
+        complete_plan(picked, request)
     }
 }
 
 /// Builds a plan from `picked`, with the extra drives as spares. Returns `None` unless every
 /// fragment gets a drive and the write rule is met.
-fn complete_plan(mut picked: Vec<Drive>, want: &PlacementRequest<'_>) -> Option<Plan> {
-    let width = usize::from(want.layout.width());
+fn complete_plan(mut picked: Vec<Drive>, request: &PlacementRequest<'_>) -> Option<Plan> {
+    let width = usize::from(request.layout.width());
     let spares = picked.split_off(width.min(picked.len()));
     let plan = Plan {
         chosen: picked.into_iter().map(Some).collect(),
         spares,
     };
-    (plan.chosen.len() == width && meets(&plan, want)).then_some(plan)
+    (plan.chosen.len() == width && meets_write_rule(&plan, request)).then_some(plan)
 }
 
 /// The drives that can still be drawn, and the fragment counts of zones and nodes so far.
@@ -223,8 +225,8 @@ struct DrawState<'a> {
     index: &'a DriveIndex,
     weights: Vec<u64>,
     removed: Vec<usize>,
-    of_zone: Vec<usize>,
-    of_node: Vec<usize>,
+    zone_counts: Vec<usize>,
+    node_counts: Vec<usize>,
 }
 
 impl<'a> DrawState<'a> {
@@ -233,8 +235,8 @@ impl<'a> DrawState<'a> {
             index,
             weights: index.weights.clone(),
             removed: Vec::new(),
-            of_zone: vec![0; index.zones],
-            of_node: vec![0; index.nodes.len()],
+            zone_counts: vec![0; index.zones],
+            node_counts: vec![0; index.nodes.len()],
         }
     }
 
@@ -243,7 +245,7 @@ impl<'a> DrawState<'a> {
     /// then the node, then the drive, each according to its part of those fragments.
     fn draw(&self, missing: usize, rng: &mut impl Rng) -> Option<(usize, usize)> {
         let zone_of = |node: usize| self.index.nodes[node].zone;
-        let load = |node: usize| (self.of_zone[zone_of(node)], self.of_node[node]);
+        let load = |node: usize| (self.zone_counts[zone_of(node)], self.node_counts[node]);
         let open = (0..self.weights.len()).filter(|&node| self.weights[node] > 0);
         let least = open.clone().map(load).min()?;
         let nodes_in = |zone: usize| open.clone().filter(move |&node| zone_of(node) == zone);

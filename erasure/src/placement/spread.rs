@@ -25,7 +25,7 @@ use rand::seq::IteratorRandom as _;
 
 use crate::forecast::what_if::as_if_well;
 use crate::placement::pools::Pools;
-use crate::placement::{Group, prefer_undamaged, room_for, weighted};
+use crate::placement::{Group, prefer_undamaged, space_needed, weighted};
 use crate::put::quorum::domain_of;
 
 /// A proposed move of one fragment to a better drive.
@@ -77,7 +77,7 @@ impl Spread {
         })
     }
 
-    /// Like `over`, but assumes that every drive that is not draining is healthy and has free
+    /// Like `sites_of_class`, but assumes that every drive that is not draining is healthy and has free
     /// space. This reveals the moves that are waiting for drives to become available.
     pub fn if_all_were_well(drives: &[Drive]) -> Option<Self> {
         let drives: Vec<Drive> = drives
@@ -129,8 +129,8 @@ impl Sites {
     }
 
     fn moves(&self, location: &BlobLocation, readable: &HashSet<DriveId>) -> Vec<FragmentMove> {
-        let mut lie = BlobDistribution::of(self, location, readable);
-        if lie.foreign.is_empty() && (self.nodes < 2 || lie.is_even()) {
+        let mut distribution = BlobDistribution::of(self, location, readable);
+        if distribution.foreign.is_empty() && (self.nodes < 2 || distribution.is_even()) {
             return Vec::new();
         }
         let layout = location.placement.layout;
@@ -138,25 +138,25 @@ impl Sites {
         let seed = id[8..]
             .iter()
             .fold(0, |seed, byte| (seed << 8) | u64::from(*byte));
-        let seed = lie.group.map_or(seed, Group::seed);
+        let seed = distribution.group.map_or(seed, Group::seed);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut moves = Vec::new();
-        while let Some(one) = lie.next_foreign_move(&mut rng) {
-            moves.push(one);
+        while let Some(next_move) = distribution.next_foreign_move(&mut rng) {
+            moves.push(next_move);
         }
-        while let Some(one) = lie.next_move(0, &mut rng) {
-            moves.push(one);
+        while let Some(next_move) = distribution.next_move(0, &mut rng) {
+            moves.push(next_move);
         }
         // In a zone with few nodes, one node may have to take more fragments than any node has now.
         // That is worthwhile only if the blob then survives the loss of any zone, and still of any
         // node.
         let spares = usize::from(layout.width() - layout.k());
-        let sure = moves.len();
-        while let Some(one) = lie.next_move(spares, &mut rng) {
-            moves.push(one);
+        let safe_moves = moves.len();
+        while let Some(next_move) = distribution.next_move(spares, &mut rng) {
+            moves.push(next_move);
         }
-        if lie.most_in_one_zone() > spares {
-            moves.truncate(sure);
+        if distribution.most_in_one_zone() > spares {
+            moves.truncate(safe_moves);
         }
         moves
     }
@@ -164,7 +164,7 @@ impl Sites {
 
 /// The distribution of one blob, including the moves chosen so far.
 struct BlobDistribution<'a> {
-    over: &'a Sites,
+    sites_of_class: &'a Sites,
     /// In a large pool, chooses among equally good drives, so that blobs on the same drives get the
     /// same moves.
     group: Option<Group>,
@@ -175,85 +175,101 @@ struct BlobDistribution<'a> {
     /// The drives that could take a fragment.
     free: Vec<usize>,
     /// The number of fragments in each zone and on each node.
-    of_zone: Vec<usize>,
-    of_node: Vec<usize>,
+    zone_counts: Vec<usize>,
+    node_counts: Vec<usize>,
 }
 
 impl<'a> BlobDistribution<'a> {
-    fn of(over: &'a Sites, location: &BlobLocation, readable: &HashSet<DriveId>) -> Self {
+    fn of(pool_sites: &'a Sites, location: &BlobLocation, readable: &HashSet<DriveId>) -> Self {
         let placement = &location.placement;
-        let room = room_for(placement.layout.fragment_len(location.len));
-        let mut lie = Self {
-            over,
-            group: Group::of_set(over.sites.len(), placement.drives.iter().flatten().copied()),
+        let needed_bytes = space_needed(placement.layout.fragment_len(location.len));
+        let mut distribution = Self {
+            sites_of_class: pool_sites,
+            group: Group::of_set(
+                pool_sites.sites.len(),
+                placement.drives.iter().flatten().copied(),
+            ),
             foreign: Vec::new(),
             fragments: Vec::with_capacity(placement.drives.len()),
             free: Vec::new(),
-            of_zone: vec![0; over.zones],
-            of_node: vec![0; over.nodes],
+            zone_counts: vec![0; pool_sites.zones],
+            node_counts: vec![0; pool_sites.nodes],
         };
-        let mut homeless = 0;
+        let mut unplaced = 0;
         for (index, drive) in (0..).map(FragmentIndex).zip(&placement.drives) {
-            match drive.and_then(|drive| over.by_id.get(&drive)) {
+            match drive.and_then(|drive| pool_sites.by_id.get(&drive)) {
                 Some(&at) => {
-                    lie.count(at);
-                    lie.fragments.push((index, at));
+                    distribution.count(at);
+                    distribution.fragments.push((index, at));
                 }
                 None => match drive.filter(|drive| readable.contains(drive)) {
-                    Some(drive) => lie.foreign.push((index, drive)),
-                    None => homeless += 1,
+                    Some(drive) => distribution.foreign.push((index, drive)),
+                    None => unplaced += 1,
                 },
             }
         }
-        if lie.foreign.is_empty() && (over.nodes < 2 || homeless == 0 && lie.is_even()) {
-            return lie;
+        if distribution.foreign.is_empty()
+            && (pool_sites.nodes < 2 || unplaced == 0 && distribution.is_even())
+        {
+            return distribution;
         }
         // The moves must not depend on the order of the fragments.
-        lie.fragments.sort_unstable_by_key(|fragment| fragment.1);
-        lie.foreign.sort_unstable_by_key(|fragment| fragment.1);
+        distribution
+            .fragments
+            .sort_unstable_by_key(|fragment| fragment.1);
+        distribution
+            .foreign
+            .sort_unstable_by_key(|fragment| fragment.1);
         let pool = Pool {
             region: placement.region.clone(),
-            class: over.sites[0].drive.class.clone(),
+            class: pool_sites.sites[0].drive.class.clone(),
         };
-        let takes = |site: &Site| pool.can_write(&site.drive, room);
-        let is_taken = |at: usize| lie.fragments.iter().any(|fragment| fragment.1 == at);
-        lie.free = (0..over.sites.len())
-            .filter(|&at| takes(&over.sites[at]) && !is_taken(at))
+        let takes = |site: &Site| pool.can_write(&site.drive, needed_bytes);
+        let is_taken = |at: usize| {
+            distribution
+                .fragments
+                .iter()
+                .any(|fragment| fragment.1 == at)
+        };
+        distribution.free = (0..pool_sites.sites.len())
+            .filter(|&at| takes(&pool_sites.sites[at]) && !is_taken(at))
             .collect();
         // Repair will put fragments that have no drive on the best drives, so reserve those drives.
-        for _ in 0..homeless {
-            let best = (0..lie.free.len()).min_by_key(|&at| lie.load(lie.free[at]));
+        for _ in 0..unplaced {
+            let best = (0..distribution.free.len())
+                .min_by_key(|&at| distribution.load(distribution.free[at]));
             if let Some(best) = best {
-                let at = lie.free.swap_remove(best);
-                lie.count(at);
+                let at = distribution.free.swap_remove(best);
+                distribution.count(at);
             }
         }
         // Unreadable fragments are also left to repair.
-        lie.fragments
-            .retain(|fragment| over.sites[fragment.1].drive.state.readable());
-        lie
+        distribution
+            .fragments
+            .retain(|fragment| pool_sites.sites[fragment.1].drive.state.readable());
+        distribution
     }
 
     fn count(&mut self, at: usize) {
-        let site = &self.over.sites[at];
-        self.of_zone[site.zone] += 1;
-        self.of_node[site.node] += 1;
+        let site = &self.sites_of_class.sites[at];
+        self.zone_counts[site.zone] += 1;
+        self.node_counts[site.node] += 1;
     }
 
     fn load(&self, at: usize) -> (usize, usize) {
-        let site = &self.over.sites[at];
-        (self.of_zone[site.zone], self.of_node[site.node])
+        let site = &self.sites_of_class.sites[at];
+        (self.zone_counts[site.zone], self.node_counts[site.node])
     }
 
     fn most_in_one_zone(&self) -> usize {
-        self.of_zone.iter().copied().max().unwrap_or_default()
+        self.zone_counts.iter().copied().max().unwrap_or_default()
     }
 
     /// Returns whether the blob is spread optimally, whichever drives are available. This is the
     /// common case in a large cluster.
     fn is_even(&self) -> bool {
-        let least = self.of_zone.iter().copied().min().unwrap_or_default();
-        self.most_in_one_zone() < least + 2 && self.of_node.iter().all(|count| *count < 2)
+        let least = self.zone_counts.iter().copied().min().unwrap_or_default();
+        self.most_in_one_zone() < least + 2 && self.node_counts.iter().all(|count| *count < 2)
     }
 
     /// Returns whether moving a fragment from `from` to `to` improves the spread. A move between
@@ -261,7 +277,7 @@ impl<'a> BlobDistribution<'a> {
     /// fewer.
     fn is_better(&self, from: usize, to: usize, node_limit: usize) -> bool {
         let ((zone_has, node_has), (zone_gets, node_gets)) = (self.load(from), self.load(to));
-        if self.over.sites[from].zone == self.over.sites[to].zone {
+        if self.sites_of_class.sites[from].zone == self.sites_of_class.sites[to].zone {
             return node_gets + 1 < node_has;
         }
         zone_gets + 1 < zone_has && node_gets < node_has.max(node_limit)
@@ -281,7 +297,7 @@ impl<'a> BlobDistribution<'a> {
 
     /// Assigns a fragment to one of the drives at the positions `among` in `free`.
     fn take(&mut self, among: &[usize], rng: &mut StdRng) -> DriveId {
-        let sites = &self.over.sites;
+        let sites = &self.sites_of_class.sites;
         let drives: Vec<&Drive> = self.free.iter().map(|&at| &sites[at].drive).collect();
         let among = &prefer_undamaged(&drives, among.to_vec());
         let chosen = match self.group {
@@ -297,7 +313,7 @@ impl<'a> BlobDistribution<'a> {
     fn next_move(&mut self, node_limit: usize, rng: &mut StdRng) -> Option<FragmentMove> {
         // Move from the most loaded location to the least loaded, so that no fragment moves twice.
         // Break ties randomly, so that evenly filled drives stay even.
-        let places: Vec<(usize, _, _)> = (0..self.fragments.len())
+        let candidates: Vec<(usize, _, _)> = (0..self.fragments.len())
             .filter_map(|which| {
                 let from = self.fragments[which].1;
                 let better = self
@@ -308,11 +324,11 @@ impl<'a> BlobDistribution<'a> {
                 Some((which, self.load(from), least))
             })
             .collect();
-        let rank = |place: &(usize, _, _)| (place.1, Reverse(place.2));
-        let first = places.iter().map(rank).max()?;
-        let (which, _, best) = *places
+        let rank = |candidate: &(usize, _, _)| (candidate.1, Reverse(candidate.2));
+        let first = candidates.iter().map(rank).max()?;
+        let (which, _, best) = *candidates
             .iter()
-            .filter(|place| rank(place) == first)
+            .filter(|candidate| rank(candidate) == first)
             .choose(rng)?;
         let (index, from) = self.fragments[which];
         let as_good: Vec<usize> = (0..self.free.len())
@@ -323,9 +339,9 @@ impl<'a> BlobDistribution<'a> {
             .collect();
         let to = self.take(&as_good, rng);
         self.fragments.swap_remove(which);
-        let site = &self.over.sites[from];
-        self.of_zone[site.zone] -= 1;
-        self.of_node[site.node] -= 1;
+        let site = &self.sites_of_class.sites[from];
+        self.zone_counts[site.zone] -= 1;
+        self.node_counts[site.node] -= 1;
         let from = site.drive.id;
         Some(FragmentMove { index, from, to })
     }

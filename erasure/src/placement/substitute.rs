@@ -8,7 +8,7 @@ use holdfast_types::Drive;
 use parking_lot::Mutex;
 use rand::Rng;
 
-use super::{Group, PlacementRequest, Plan, room_for, weighted};
+use super::{Group, PlacementRequest, Plan, space_needed, weighted};
 
 impl Plan {
     /// Replaces each unwanted drive with an equally well placed drive from `drives`, if there is
@@ -17,16 +17,16 @@ impl Plan {
     pub(crate) fn substitute(
         &mut self,
         drives: &[Drive],
-        want: &PlacementRequest<'_>,
+        request: &PlacementRequest<'_>,
         is_unwanted: impl Fn(&Drive) -> bool,
         rng: &Mutex<impl Rng>,
     ) {
-        let room = room_for(want.layout.fragment_len(want.blob_len));
-        let pool = || drives.iter().filter(|it| want.pool.admits(it));
+        let needed_bytes = space_needed(request.layout.fragment_len(request.blob_len));
+        let pool = || drives.iter().filter(|it| request.pool.admits(it));
         let planned = || self.chosen.iter().flatten().map(|it| it.id);
         let group = Group::of_set(pool().count(), planned());
         let mut free: Vec<&Drive> = pool()
-            .filter(|it| want.pool.can_write(it, room) && !is_unwanted(it))
+            .filter(|it| request.pool.can_write(it, needed_bytes) && !is_unwanted(it))
             .filter(|it| planned().all(|id| id != it.id))
             .collect();
         for index in 0..self.chosen.len() {

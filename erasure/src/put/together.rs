@@ -29,7 +29,7 @@ pub struct MultiRegionPutError<E> {
 
 /// Tells a region's put that the body failed. The actual error is reported separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Cut;
+struct BodyFailed;
 
 impl Blobs {
     /// Writes one body to several regions and returns a receipt for each. All `specs` must name the
@@ -63,7 +63,7 @@ impl Blobs {
             if spec.len == 0 {
                 return Err(failed(spec, PutError::Empty));
             }
-            let plan = self.plan_patiently(spec).await;
+            let plan = self.plan_with_refresh(spec).await;
             plans.push(plan.map_err(|few| failed(spec, few.into()))?);
         }
         let memory = specs
@@ -73,7 +73,7 @@ impl Blobs {
         let _share = share.map_err(|busy| failed(&first, busy.into()))?;
 
         let (senders, receivers): (Vec<_>, Vec<_>) =
-            specs.iter().map(|_| mpsc::channel(IN_BETWEEN)).unzip();
+            specs.iter().map(|_| mpsc::channel(MAX_LAG_PIECES)).unzip();
         let puts = specs.iter().zip(plans).zip(receivers);
         let puts = puts.map(|((spec, plan), receiver)| {
             let part = stream::unfold(receiver, async |mut receiver| {
@@ -82,22 +82,22 @@ impl Blobs {
             });
             self.write(spec.clone(), plan, SpareDrives::Allowed, part)
         });
-        let (broken, ended) = join(hand_on(body, senders), join_all(puts)).await;
-        judge(&specs, broken, ended)
+        let (body_error, results) = join(forward_body(body, senders), join_all(puts)).await;
+        combine_results(&specs, body_error, results)
     }
 }
 
 /// Forwards each piece of the body to all regions until one of them stops receiving. Returns the
 /// body's error, if any.
-async fn hand_on<E>(
+async fn forward_body<E>(
     body: impl Stream<Item = Result<Bytes, E>> + Send,
-    senders: Vec<mpsc::Sender<Result<Bytes, Cut>>>,
+    senders: Vec<mpsc::Sender<Result<Bytes, BodyFailed>>>,
 ) -> Option<E> {
     let mut body = pin!(body);
     while let Some(piece) = body.next().await {
         let (piece, error) = match piece {
             Ok(bytes) => (Ok(bytes), None),
-            Err(error) => (Err(Cut), Some(error)),
+            Err(error) => (Err(BodyFailed), Some(error)),
         };
         for sender in &senders {
             // If one region has failed, the others need no more data either.
@@ -112,22 +112,22 @@ async fn hand_on<E>(
     None
 }
 
-fn judge<E>(
+fn combine_results<E>(
     specs: &[PutSpec],
-    broken: Option<E>,
-    ended: Vec<Result<Receipt, PutError<Cut>>>,
+    body_error: Option<E>,
+    results: Vec<Result<Receipt, PutError<BodyFailed>>>,
 ) -> Result<Vec<Receipt>, MultiRegionPutError<E>> {
     let mut receipts = Vec::with_capacity(specs.len());
     // Stopping the body early makes other regions see a length mismatch, so report that only if
     // there is no other error.
     let (mut reason, mut mismatch) = (None, None);
-    for (spec, ended) in specs.iter().zip(ended) {
-        let error = match ended {
+    for (spec, results) in specs.iter().zip(results) {
+        let error = match results {
             Ok(receipt) => {
                 receipts.push(receipt);
                 continue;
             }
-            Err(PutError::Body(Cut)) => continue,
+            Err(PutError::Body(BodyFailed)) => continue,
             Err(PutError::LengthMismatch { expected, found }) => {
                 mismatch.get_or_insert((spec, PutError::LengthMismatch { expected, found }));
                 continue;
@@ -140,8 +140,8 @@ fn judge<E>(
         };
         reason.get_or_insert((spec, error));
     }
-    let broken = broken.map(|error| (&specs[0], PutError::Body(error)));
-    match broken.or(reason).or(mismatch) {
+    let body_error = body_error.map(|error| (&specs[0], PutError::Body(error)));
+    match body_error.or(reason).or(mismatch) {
         None => Ok(receipts),
         Some((spec, error)) => Err(MultiRegionPutError {
             region: spec.pool.region.clone(),
@@ -152,7 +152,7 @@ fn judge<E>(
 }
 
 /// Number of pieces by which one region may lag behind another.
-const IN_BETWEEN: usize = 4;
+const MAX_LAG_PIECES: usize = 4;
 
 #[cfg(test)]
 mod tests;

@@ -95,7 +95,7 @@ impl FragmentWrite {
 
     /// Returns the signal to await before the next [`FragmentWrite::send`], or `None` if the queue
     /// has space now. A closed signal means that the write has failed.
-    pub(crate) fn take_room_signal(&mut self) -> Option<oneshot::Receiver<()>> {
+    pub(crate) fn take_space_signal(&mut self) -> Option<oneshot::Receiver<()>> {
         self.queued.take().filter(oneshot::Receiver::is_empty)
     }
 
@@ -140,7 +140,7 @@ impl FragmentWrite {
 
     /// Starts a requested commit in its own task, for a caller that must wait for something else
     /// first.
-    pub(crate) fn commit_meanwhile(&mut self) {
+    pub(crate) fn commit_in_background(&mut self) {
         if let Stage::Committing(commit) = &mut self.stage {
             commit.spawn();
         }

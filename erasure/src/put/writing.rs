@@ -20,7 +20,7 @@ use super::{
     Stray, WRITE_DEADLINE,
 };
 use crate::blobs::Shared;
-use crate::health::Use;
+use crate::health::Access;
 use crate::location::fragment_index;
 use crate::placement::Plan;
 use crate::put::quorum::{FragmentSet, WriteRule};
@@ -104,7 +104,7 @@ pub(super) struct Writing<'a> {
     shared: &'a Arc<Shared>,
     store: Arc<dyn FragmentStore>,
     spec: PutSpec,
-    others: SpareDrives,
+    spare_policy: SpareDrives,
     rule: WriteRule,
     fragments: Vec<Fragment>,
     spares: Vec<Drive>,
@@ -124,14 +124,14 @@ impl<'a> Writing<'a> {
         store: Arc<dyn FragmentStore>,
         spec: PutSpec,
         plan: Plan,
-        others: SpareDrives,
+        spare_policy: SpareDrives,
     ) -> Self {
         let rule = WriteRule::new(spec.layout, spec.protect, spec.quorum, &plan.chosen);
         let mut writing = Self {
             shared,
             store,
             spec,
-            others,
+            spare_policy,
             rule,
             fragments: Vec::with_capacity(plan.chosen.len()),
             spares: plan.spares,
@@ -160,8 +160,8 @@ impl<'a> Writing<'a> {
     /// Sends the blocks of the next stripe to the fragment writers.
     pub(super) async fn send(&mut self, blocks: Vec<Bytes>) -> Result<(), QuorumLost> {
         let data = blocks.iter().take(self.spec.layout.k().into());
-        let counting = &self.shared.counting;
-        counting.bytes_sent.add(data.map(Bytes::len).sum());
+        let counters = &self.shared.counters;
+        counters.bytes_sent.add(data.map(Bytes::len).sum());
         self.deliver(|index| Message::Block(blocks[index].clone()))
             .await;
         let mut sent = self.replay.take();
@@ -177,7 +177,7 @@ impl<'a> Writing<'a> {
     }
 
     /// Waits until the drives have written all blocks sent so far, and discards the replay buffer.
-    pub(super) async fn settle(&mut self) -> Result<(), QuorumLost> {
+    pub(super) async fn drain(&mut self) -> Result<(), QuorumLost> {
         let sent = self.replay.take();
         loop {
             // A fragment's queue accepts the second marker only after its last block is written.
@@ -209,8 +209,8 @@ impl<'a> Writing<'a> {
             .filter(|it| it.drive.is_some())
             .collect();
         if let Some(first) = failed.first() {
-            let (owed, drive, reason) = (failed.len(), first.drive, &first.reason);
-            tracing::warn!(blob = %receipt.blob, owed, ?drive, reason, "some fragments were not written and are left to repair");
+            let (missing, drive, reason) = (failed.len(), first.drive, &first.reason);
+            tracing::warn!(blob = %receipt.blob, owed = missing, ?drive, reason, "some fragments were not written and are left to repair");
         }
         Ok(receipt)
     }
@@ -254,14 +254,14 @@ impl<'a> Writing<'a> {
     async fn deliver(&mut self, message: impl Fn(usize) -> Message) {
         let (mut taken, mut waiting) = (FragmentSet::default(), FragmentSet::default());
         let mut refused = Vec::new();
-        let mut rooms = FuturesUnordered::new();
+        let mut signals = FuturesUnordered::new();
         for (index, fragment) in self.fragments.iter_mut().enumerate() {
             let Fragment::Open(write, _) = fragment else {
                 continue;
             };
-            if let Some(room) = write.take_room_signal() {
+            if let Some(signal) = write.take_space_signal() {
                 waiting.insert(index);
-                rooms.push(room.map(move |room| (index, room.is_ok())));
+                signals.push(signal.map(move |signal| (index, signal.is_ok())));
             } else if write.send(message(index)) {
                 taken.insert(index);
             } else {
@@ -269,23 +269,23 @@ impl<'a> Writing<'a> {
             }
         }
         let mut deadline = Instant::now() + WRITE_DEADLINE;
-        let mut enough = false;
-        while !rooms.is_empty() {
+        let mut has_quorum = false;
+        while !signals.is_empty() {
             for fragment in &mut self.fragments {
                 if let Fragment::Open(write, _) = fragment {
-                    write.commit_meanwhile();
+                    write.commit_in_background();
                 }
             }
-            if !enough && self.rule.met_by(taken.union(self.durable())) {
-                enough = true;
-                deadline = Instant::now() + self.patience(waiting);
+            if !has_quorum && self.rule.met_by(taken.union(self.durable())) {
+                has_quorum = true;
+                deadline = Instant::now() + self.stall_timeout(waiting);
             }
-            let Ok(Some((index, has_room))) = timeout_at(deadline, rooms.next()).await else {
+            let Ok(Some((index, has_space))) = timeout_at(deadline, signals.next()).await else {
                 break;
             };
             waiting.remove(index);
             if let Fragment::Open(write, _) = &mut self.fragments[index]
-                && has_room
+                && has_space
                 && write.send(message(index))
             {
                 taken.insert(index);
@@ -294,7 +294,7 @@ impl<'a> Writing<'a> {
             }
         }
         for index in refused {
-            self.reap(index).await;
+            self.record_failure(index).await;
         }
         for index in waiting.iter() {
             self.give_up(index, "the write to the drive stalled");
@@ -303,7 +303,7 @@ impl<'a> Writing<'a> {
 
     /// Returns how long to wait for these fragments when the put can succeed without them. Zero if
     /// their drives are many times slower than the median.
-    fn patience(&self, fragments: FragmentSet) -> Duration {
+    fn stall_timeout(&self, fragments: FragmentSet) -> Duration {
         let mut busy: Vec<Duration> = self.fragments.iter().filter_map(Fragment::busy).collect();
         busy.sort_unstable();
         let median = busy.get(busy.len() / 2).copied().unwrap_or_default();
@@ -323,25 +323,25 @@ impl<'a> Writing<'a> {
     }
 
     /// Records why a fragment's writer ended before it was asked to commit.
-    async fn reap(&mut self, index: usize) {
+    async fn record_failure(&mut self, index: usize) {
         if let Fragment::Open(write, drive) = self.take(index) {
             let reason = match write.outcome().await {
                 Ok(()) => "its writer ended early".to_owned(),
                 Err(reason) => reason,
             };
-            self.lose(index, drive, reason, false);
+            self.mark_lost(index, drive, reason, false);
         }
     }
 
     fn give_up(&mut self, index: usize, reason: &str) {
         if let Fragment::Open(write, drive) = self.take(index) {
             self.given_up.insert(index);
-            self.lose(index, drive, reason.to_owned(), write.is_committing());
+            self.mark_lost(index, drive, reason.to_owned(), write.is_committing());
         }
     }
 
-    fn lose(&mut self, index: usize, drive: DriveId, reason: String, after_commit: bool) {
-        self.shared.health.failed(drive, Use::Write);
+    fn mark_lost(&mut self, index: usize, drive: DriveId, reason: String, after_commit: bool) {
+        self.shared.health.failed(drive, Access::Write);
         // Only a debug message, because one warning is logged when the whole write ends.
         tracing::debug!(blob = %self.spec.blob, index, %drive, reason, "a fragment was not written");
         self.fragments[index] = Fragment::Lost {
@@ -352,19 +352,19 @@ impl<'a> Writing<'a> {
     }
 
     fn take(&mut self, index: usize) -> Fragment {
-        let gone = Fragment::Lost {
+        let placeholder = Fragment::Lost {
             drive: None,
             reason: String::new(),
             after_commit: false,
         };
-        std::mem::replace(&mut self.fragments[index], gone)
+        std::mem::replace(&mut self.fragments[index], placeholder)
     }
 
     async fn wait_for_commits(&mut self) {
         let mut commits = FuturesUnordered::new();
         let started = Instant::now();
-        let mut patience = std::pin::pin!(sleep(COMMIT_TIMEOUT));
-        let (mut enough, mut is_last_wait) = (false, false);
+        let mut timer = std::pin::pin!(sleep(COMMIT_TIMEOUT));
+        let (mut has_quorum, mut is_last_wait) = (false, false);
         let replay = self.replay.take();
         let mut times = Vec::with_capacity(self.fragments.len());
         loop {
@@ -385,9 +385,9 @@ impl<'a> Writing<'a> {
                     commits.push(async move { (index, drive, began, write.outcome().await) });
                 }
             }
-            if !enough && self.rule.met_by(self.durable()) {
-                enough = true;
-                patience
+            if !has_quorum && self.rule.met_by(self.durable()) {
+                has_quorum = true;
+                timer
                     .as_mut()
                     .reset(Instant::now() + self.grace(started.elapsed()));
             }
@@ -396,18 +396,18 @@ impl<'a> Writing<'a> {
                 outcome = commits.next() => match outcome {
                     Some((index, drive, began, Ok(()))) => {
                         times.push(CommitTime::since(drive, began));
-                        self.shared.health.good(drive, Use::Write);
+                        self.shared.health.succeeded(drive, Access::Write);
                         self.fragments[index] = Fragment::Durable(drive);
                     }
-                    Some((index, drive, _, Err(reason))) => self.lose(index, drive, reason, true),
+                    Some((index, drive, _, Err(reason))) => self.mark_lost(index, drive, reason, true),
                     None => break,
                 },
-                () = &mut patience => {
-                    if enough || is_last_wait || self.targets(self.durable()).is_some() {
+                () = &mut timer => {
+                    if has_quorum || is_last_wait || self.targets(self.durable()).is_some() {
                         break;
                     }
                     is_last_wait = true;
-                    patience.as_mut().reset(started + WRITE_DEADLINE);
+                    timer.as_mut().reset(started + WRITE_DEADLINE);
                 }
             }
         }
@@ -424,7 +424,7 @@ impl<'a> Writing<'a> {
     fn leave_stragglers(&mut self) {
         for index in 0..self.fragments.len() {
             if let Fragment::Committing(drive) = self.fragments[index] {
-                self.lose(index, drive, "its commit timed out".to_owned(), true);
+                self.mark_lost(index, drive, "its commit timed out".to_owned(), true);
             }
         }
     }
@@ -442,22 +442,22 @@ impl<'a> Writing<'a> {
     fn all_suspect(&self, mut fragments: impl Iterator<Item = usize>) -> bool {
         fragments.all(|index| match self.fragments[index] {
             Fragment::Open(_, drive) | Fragment::Committing(drive) => {
-                self.shared.health.suspect(drive, Use::Write)
+                self.shared.health.is_suspect(drive, Access::Write)
             }
             Fragment::Durable(_) | Fragment::Lost { .. } => true,
         })
     }
 
     fn durable(&self) -> FragmentSet {
-        self.those(|fragment| matches!(fragment, Fragment::Durable(_)))
+        self.fragments_where(|fragment| matches!(fragment, Fragment::Durable(_)))
     }
 
     /// Returns the fragments that are durable or may still become durable.
-    fn kept(&self) -> FragmentSet {
-        self.those(|fragment| !matches!(fragment, Fragment::Lost { .. }))
+    fn not_lost(&self) -> FragmentSet {
+        self.fragments_where(|fragment| !matches!(fragment, Fragment::Lost { .. }))
     }
 
-    fn those(&self, which: impl Fn(&Fragment) -> bool) -> FragmentSet {
+    fn fragments_where(&self, which: impl Fn(&Fragment) -> bool) -> FragmentSet {
         (0..self.fragments.len())
             .filter(|&index| which(&self.fragments[index]))
             .collect()
@@ -465,7 +465,7 @@ impl<'a> Writing<'a> {
 
     /// Fails early if the write rule can no longer be met.
     fn check_open(&mut self) -> Result<(), QuorumLost> {
-        let kept = self.kept();
+        let kept = self.not_lost();
         if self.rule.met_by(kept) || self.can_rebuild_from(kept) {
             Ok(())
         } else {

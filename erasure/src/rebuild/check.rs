@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::blobs::Blobs;
 use crate::location::BlobLocationExt as _;
-use crate::placement::{Group, Order, pick, room_for, weighted};
+use crate::placement::{Group, Order, pick, space_needed, weighted};
 use crate::rebuild::background::{Reads, Runs};
 
 /// Timeout for reading one run of blocks from a drive.
@@ -54,7 +54,7 @@ impl Blobs {
         while let Some(run) = runs.next_long() {
             let (store, count) = (&self.shared.store, run.end - run.start);
             let read = store.first_bad_block(drive, &header, run.start, count);
-            match in_time(drive, read).await {
+            match with_timeout(drive, read).await {
                 Ok(None) => {}
                 Ok(Some(number)) => return corrupt_block(number),
                 Err(check) => return check,
@@ -73,7 +73,7 @@ impl Blobs {
     ) -> Result<Vec<Bytes>, FragmentCheck> {
         let (first, count) = (run.start, run.end - run.start);
         let read = self.shared.store.read_once(drive, header, first, count);
-        let read = in_time(drive, read).await?;
+        let read = with_timeout(drive, read).await?;
         let mut blocks = Vec::with_capacity(read.blocks.len());
         for (block, number) in read.blocks.into_iter().zip(first..) {
             blocks.push(block.ok_or_else(|| corrupt_block(number))?);
@@ -102,19 +102,19 @@ impl Blobs {
         }
         let store = &self.shared.store;
         let drives = location.placement.drives.iter().copied().enumerate();
-        let answers = drives.map(|(index, drive)| async move {
+        let results = drives.map(|(index, drive)| async move {
             let header = location.header(index);
             match drive {
                 Some(drive) => store.stat(drive, &header.id).await.ok() == Some(header),
                 None => false,
             }
         });
-        !join_all(answers).await.contains(&false)
+        !join_all(results).await.contains(&false)
     }
 
     /// Chooses drives in the blob's pool for the fragments `indices`.
     ///
-    /// Drives in `not` and drives with another fragment of the blob are excluded. Targets come from
+    /// Drives in `excluded` and drives with another fragment of the blob are excluded. Targets come from
     /// the zones and nodes with the fewest other fragments, weighted by free space. In a large
     /// pool, all blobs on the same drives get the same targets. If there are too few drives, the
     /// last indices get no target.
@@ -122,21 +122,21 @@ impl Blobs {
         &self,
         location: &BlobLocation,
         indices: &[FragmentIndex],
-        not: &[DriveId],
+        excluded: &[DriveId],
     ) -> Vec<(FragmentIndex, DriveId)> {
         let drives = self.shared.store.known_drives();
         let placement = &location.placement;
         let pool = Pool::of(placement, &drives);
         let pool_drives = drives.iter().filter(|drive| pool.admits(drive)).count();
         let group = Group::of_set(pool_drives, placement.drives.iter().flatten().copied());
-        let room = room_for(placement.layout.fragment_len(location.len));
+        let needed_bytes = space_needed(placement.layout.fragment_len(location.len));
         let is_here = |drive: &&Drive| placement.drives.contains(&Some(drive.id));
-        let is_allowed = |drive: &&Drive| !not.contains(&drive.id);
-        // A fragment on a drive in `not` is leaving, so it does not count toward its zone.
+        let is_allowed = |drive: &&Drive| !excluded.contains(&drive.id);
+        // A fragment on a drive in `excluded` is leaving, so it does not count toward its zone.
         let stay = drives.iter().filter(is_here).filter(is_allowed);
-        let free = drives
-            .iter()
-            .filter(|drive| pool.can_write(drive, room) && !is_here(drive) && is_allowed(drive));
+        let free = drives.iter().filter(|drive| {
+            pool.can_write(drive, needed_bytes) && !is_here(drive) && is_allowed(drive)
+        });
         let (stay, free): (Vec<_>, Vec<_>) = (stay.collect(), free.collect());
         let mut rng = self.shared.rng.lock();
         let mut choose = |drives: &[&Drive], among: &[usize]| match group {
@@ -164,12 +164,12 @@ impl Blobs {
     }
 }
 
-async fn in_time<T>(
+async fn with_timeout<T>(
     drive: DriveId,
     read: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, FragmentCheck> {
     match timeout(DEADLINE, read).await {
-        Ok(read) => read.map_err(|error| verdict(&error)),
+        Ok(read) => read.map_err(|error| check_from_error(&error)),
         Err(_) => Err(FragmentCheck::Unreadable(format!(
             "drive {drive} did not respond within {} s",
             DEADLINE.as_secs()
@@ -181,7 +181,7 @@ fn corrupt_block(number: u64) -> FragmentCheck {
     FragmentCheck::Corrupt(format!("block {number} is corrupt"))
 }
 
-fn verdict(error: &StoreError) -> FragmentCheck {
+fn check_from_error(error: &StoreError) -> FragmentCheck {
     match error {
         StoreError::NotFound { .. } => FragmentCheck::Missing,
         StoreError::Corrupt { what, .. } => FragmentCheck::Corrupt(what.clone()),

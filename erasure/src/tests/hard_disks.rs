@@ -172,7 +172,7 @@ async fn suspect_drives_get_windows_when_no_others_are_left() {
     let receipt = lab.put("4+2", &bytes(MIB, 5)).await;
     let health = &lab.blobs.shared.health;
     for drive in lab.store.drives() {
-        health.failed(drive.id, crate::health::Use::Read);
+        health.failed(drive.id, crate::health::Access::Read);
     }
     lab.get(&receipt).await.unwrap();
     assert_eq!(lab.blobs.counters().prefetches, 4);

@@ -72,7 +72,7 @@ fn worst(what: &WhatIf<'_>, gone: &BTreeSet<DriveId>) -> usize {
             at += 1;
             among[chosen.unwrap_or(0)]
         };
-        let placed = place_by(what.drives, &what.want(), |_| false, &mut choose);
+        let placed = place_by(what.drives, &what.request(), |_| false, &mut choose);
         if let Ok(plan) = placed {
             let inside = plan.chosen.iter().flatten();
             most = most.max(inside.filter(|drive| gone.contains(&drive.id)).count());

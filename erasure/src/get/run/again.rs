@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use tokio::time::sleep;
 
-use super::{Cause, Cell, Run};
-use crate::get::reading::Wanted;
+use super::{BlockState, Cause, Run};
+use crate::get::reading::WantedBlock;
 
 /// Whether the reader has already received bytes, from this run or an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,65 +29,71 @@ pub(crate) enum Begun {
 const PAUSES_MS: [u64; 6] = [0, 250, 500, 1000, 2000, 4000];
 
 impl Begun {
-    /// Returns the pause before the next retry, or `None` if no retry is left after `asked_again`
+    /// Returns the pause before the next retry, or `None` if no retry is left after `retries`
     /// retries.
-    fn pause(self, asked_again: usize) -> Option<Duration> {
+    fn pause(self, retries: usize) -> Option<Duration> {
         let allowed = match self {
             Self::No => &PAUSES_MS[..1],
             Self::Yes => &PAUSES_MS[..],
         };
-        allowed.get(asked_again).copied().map(Duration::from_millis)
+        allowed.get(retries).copied().map(Duration::from_millis)
     }
 }
 
 impl Run {
     /// Requests all failed blocks again, if that could make the `wanted` block available. Returns
     /// whether it retried.
-    pub(super) async fn ask_again(&mut self, wanted: Wanted, asked_again: usize) -> bool {
-        let Some(pause) = self.begun.pause(asked_again) else {
+    pub(super) async fn retry(&mut self, wanted: WantedBlock, retries: usize) -> bool {
+        let Some(pause) = self.begun.pause(retries) else {
             return false;
         };
         let row = self.row(wanted.stripe);
-        if asked_again == 0 {
+        if retries == 0 {
             self.reading.shared.store.look_again().await;
-            self.reading.forget_gone();
+            self.reading.forget_missing();
         }
-        let may_come = |run: &Self, fragment: usize| match run.cells[row][fragment] {
-            Cell::Unasked | Cell::Asked | Cell::Late | Cell::Have(_) => true,
-            Cell::Bad(Cause::Away) => run.reading.drive(fragment).is_some(),
+        let may_arrive = |run: &Self, fragment: usize| match run.blocks_by_stripe[row][fragment] {
+            BlockState::NotRequested
+            | BlockState::Requested
+            | BlockState::Late
+            | BlockState::Received(_) => true,
+            BlockState::Failed(Cause::Offline) => run.reading.drive(fragment).is_some(),
             // A missing block will still be missing a second later, so retry it only once.
-            Cell::Bad(Cause::Lost) => asked_again == 0 && run.reading.drive(fragment).is_some(),
-            Cell::Bad(Cause::Silent) => false,
+            BlockState::Failed(Cause::Lost) => {
+                retries == 0 && run.reading.drive(fragment).is_some()
+            }
+            BlockState::Failed(Cause::TimedOut) => false,
         };
-        let coming = (0..self.cells[row].len()).filter(|&fragment| may_come(self, fragment));
-        if coming.count() < self.k() && !may_come(self, wanted.fragment) {
+        let arriving =
+            (0..self.blocks_by_stripe[row].len()).filter(|&fragment| may_arrive(self, fragment));
+        if arriving.count() < self.k() && !may_arrive(self, wanted.fragment) {
             return false;
         }
         if !pause.is_zero() {
-            self.take_answers_for(pause).await;
+            self.handle_responses_for(pause).await;
         }
         let mut rows: Vec<usize> = self.wanted.iter().map(|it| self.row(it.stripe)).collect();
         rows.dedup();
-        for fragment in 0..self.cells[row].len() {
-            for &again in &rows {
-                let cell = &mut self.cells[again][fragment];
-                if matches!(cell, Cell::Bad(Cause::Away | Cause::Lost)) {
-                    *cell = Cell::Unasked;
+        for fragment in 0..self.blocks_by_stripe[row].len() {
+            for &row_to_retry in &rows {
+                let state = &mut self.blocks_by_stripe[row_to_retry][fragment];
+                if matches!(state, BlockState::Failed(Cause::Offline | Cause::Lost)) {
+                    *state = BlockState::NotRequested;
                 }
             }
-            self.ask(fragment, &rows);
+            self.request(fragment, &rows);
         }
         true
     }
 
     /// Processes incoming responses for the duration of `pause`.
-    async fn take_answers_for(&mut self, pause: Duration) {
-        let mut over = std::pin::pin!(sleep(pause));
+    async fn handle_responses_for(&mut self, pause: Duration) {
+        let mut timer = std::pin::pin!(sleep(pause));
         loop {
             tokio::select! {
                 biased;
-                () = &mut over => return,
-                Some(answer) = self.answers.next() => self.take(answer),
+                () = &mut timer => return,
+                Some(response) = self.responses.next() => self.take(response),
             }
         }
     }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Answer, CallResult, Event};
+use super::{CallResult, Event, Response};
 use crate::get::congestion::Permit;
 
 /// Starts the call with the number `call`. `read` must do nothing before it is polled.
@@ -38,9 +38,9 @@ pub(super) fn start(
             Err(error) => Err(Some(error)),
         };
         let took = started.elapsed();
-        Event::Answer(Answer { call, took, result })
+        Event::Response(Response { call, took, result })
     }));
-    let answer = async move {
+    let response = async move {
         match task.await.map_err(|error| error.try_into_panic()) {
             Ok(event) => event,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -49,8 +49,8 @@ pub(super) fn start(
     };
     Box::pin(async move {
         match late.await {
-            Ok(()) => Event::Late(call, Box::pin(answer)),
-            Err(_ended_in_time) => answer.await,
+            Ok(()) => Event::Late(call, Box::pin(response)),
+            Err(_ended_in_time) => response.await,
         }
     })
 }

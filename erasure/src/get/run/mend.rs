@@ -4,19 +4,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cell, Run};
+use super::{BlockState, Run};
 use crate::get::reading::Unavailable;
-use crate::health::Use;
+use crate::health::Access;
 
 impl Run {
     /// Rebuilds the wanted blocks that failed or are late, or requests the blocks needed to do so.
-    pub(super) async fn mend(&mut self) -> Result<(), Unavailable> {
-        let troubled = self.troubled();
-        for (&row, fragments) in &troubled {
-            let have = self.count(row, |cell| matches!(cell, Cell::Have(_)));
+    pub(super) async fn recover_blocks(&mut self) -> Result<(), Unavailable> {
+        let to_rebuild = self.blocks_to_rebuild();
+        for (&row, fragments) in &to_rebuild {
+            let have = self.count(row, |state| matches!(state, BlockState::Received(_)));
             if have >= self.k() {
                 self.rebuild(row, fragments).await;
-            } else if let Err(unavailable) = self.ask_others(row, &troubled)
+            } else if let Err(unavailable) = self.request_others(row, &to_rebuild)
                 && self
                     .wanted
                     .front()
@@ -30,27 +30,30 @@ impl Run {
 
     /// Returns the wanted blocks, by stripe, that failed, are late, or were not requested from
     /// their own drive.
-    fn troubled(&self) -> BTreeMap<usize, Vec<usize>> {
-        let mut troubled: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    fn blocks_to_rebuild(&self) -> BTreeMap<usize, Vec<usize>> {
+        let mut to_rebuild: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for wanted in &self.wanted {
             let row = self.row(wanted.stripe);
             if matches!(
-                self.cells[row][wanted.fragment],
-                Cell::Unasked | Cell::Late | Cell::Bad(_)
+                self.blocks_by_stripe[row][wanted.fragment],
+                BlockState::NotRequested | BlockState::Late | BlockState::Failed(_)
             ) {
-                troubled.entry(row).or_default().push(wanted.fragment);
+                to_rebuild.entry(row).or_default().push(wanted.fragment);
             }
         }
-        troubled
+        to_rebuild
     }
 
     async fn rebuild(&mut self, row: usize, missing: &[usize]) {
-        let sources = self.cells[row]
+        let sources = self.blocks_by_stripe[row]
             .iter()
             .enumerate()
-            .filter_map(|(index, cell)| match cell {
-                Cell::Have(block) => Some((index, block.clone())),
-                Cell::Unasked | Cell::Asked | Cell::Late | Cell::Bad(_) => None,
+            .filter_map(|(index, state)| match state {
+                BlockState::Received(block) => Some((index, block.clone())),
+                BlockState::NotRequested
+                | BlockState::Requested
+                | BlockState::Late
+                | BlockState::Failed(_) => None,
             });
         let sources: Vec<_> = sources.take(self.k()).collect();
         let layout = self.reading.location.placement.layout;
@@ -58,21 +61,21 @@ impl Run {
         let blocks = coder.rebuild(layout, sources, missing.to_vec()).await;
         self.reading
             .shared
-            .counting
+            .counters
             .blocks_rebuilt
             .add(blocks.len());
         for (&index, block) in missing.iter().zip(blocks) {
-            self.cells[row][index] = Cell::Have(block);
+            self.blocks_by_stripe[row][index] = BlockState::Received(block);
         }
     }
 
     /// Requests enough other blocks that the stripe can be rebuilt if all of them arrive.
-    fn ask_others(
+    fn request_others(
         &mut self,
         row: usize,
-        troubled: &BTreeMap<usize, Vec<usize>>,
+        to_rebuild: &BTreeMap<usize, Vec<usize>>,
     ) -> Result<(), Unavailable> {
-        let rows: Vec<usize> = troubled
+        let rows: Vec<usize> = to_rebuild
             .keys()
             .copied()
             .filter(|&other| other >= row)
@@ -80,9 +83,9 @@ impl Run {
         loop {
             // Recount in each iteration, because a fragment that was about to be requested may turn
             // out to be lost.
-            let have = self.count(row, |cell| !matches!(cell, Cell::Bad(_)));
+            let have = self.count(row, |state| !matches!(state, BlockState::Failed(_)));
             if have < self.k() {
-                if self.front_may_come() {
+                if self.front_may_arrive() {
                     return Ok(());
                 }
                 return Err(Unavailable {
@@ -91,22 +94,24 @@ impl Run {
                     reasons: self.reading.reasons(),
                 });
             }
-            let coming = self.count(row, |cell| matches!(cell, Cell::Have(_) | Cell::Asked));
-            if coming >= self.k() {
+            let arriving = self.count(row, |state| {
+                matches!(state, BlockState::Received(_) | BlockState::Requested)
+            });
+            if arriving >= self.k() {
                 return Ok(());
             }
             let Some(other) = self.best_other(row) else {
                 return Ok(()); // Those that are late will do: there are enough of them.
             };
-            self.ask(other, &rows);
+            self.request(other, &rows);
         }
     }
 
     /// Returns whether the next block to return may still arrive from its own drive.
-    fn front_may_come(&self) -> bool {
+    fn front_may_arrive(&self) -> bool {
         self.wanted.front().is_some_and(|front| {
-            let cell = &self.cells[self.row(front.stripe)][front.fragment];
-            matches!(cell, Cell::Asked | Cell::Late)
+            let state = &self.blocks_by_stripe[self.row(front.stripe)][front.fragment];
+            matches!(state, BlockState::Requested | BlockState::Late)
         })
     }
 
@@ -114,11 +119,12 @@ impl Run {
     /// near drives, then drives that were not recently late.
     fn best_other(&self, row: usize) -> Option<usize> {
         let health = &self.reading.shared.health;
-        let unasked = self.cells[row].iter().enumerate();
-        let unasked = unasked.filter(|(_, cell)| matches!(cell, Cell::Unasked));
-        unasked.map(|(index, _)| index).min_by_key(|&index| {
+        let not_requested = self.blocks_by_stripe[row].iter().enumerate();
+        let not_requested =
+            not_requested.filter(|(_, state)| matches!(state, BlockState::NotRequested));
+        not_requested.map(|(index, _)| index).min_by_key(|&index| {
             let drive = self.reading.drive(index);
-            let is_suspect = drive.is_none_or(|drive| health.suspect(drive, Use::Read));
+            let is_suspect = drive.is_none_or(|drive| health.is_suspect(drive, Access::Read));
             let last_late = drive.and_then(|drive| health.last_late_read(drive));
             (is_suspect, !self.reading.near.contains(index), last_late)
         })

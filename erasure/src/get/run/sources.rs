@@ -12,18 +12,18 @@ use crate::put::quorum::FragmentSet;
 /// drives, and `near` are those in this process's zone.
 pub(crate) fn sources(
     wanted: FragmentSet,
-    well: FragmentSet,
+    healthy: FragmentSet,
     near: FragmentSet,
     k: usize,
 ) -> FragmentSet {
-    let direct = wanted.intersection(well);
+    let direct = wanted.intersection(healthy);
     let far_if_direct = direct.difference(near).len();
-    let far_if_rebuilt = k.saturating_sub(well.intersection(near).len());
-    if far_if_rebuilt >= far_if_direct || well.len() < k {
+    let far_if_rebuilt = k.saturating_sub(healthy.intersection(near).len());
+    if far_if_rebuilt >= far_if_direct || healthy.len() < k {
         return direct;
     }
     // Wanted blocks first, which need no decoding, and data before parity.
-    let mut best: Vec<usize> = well.iter().collect();
+    let mut best: Vec<usize> = healthy.iter().collect();
     best.sort_by_key(|&index| (!near.contains(index), !wanted.contains(index), index));
     best.into_iter().take(k).collect()
 }
@@ -42,29 +42,29 @@ mod tests {
 
     #[test]
     fn no_other_blocks_need_less_traffic_between_zones() {
-        for (wanted, well, near) in (1..1 << 4)
-            .flat_map(|wanted| (0..1 << 6).map(move |well| (wanted, well)))
-            .flat_map(|(wanted, well)| (0..1 << 6).map(move |near| (wanted, well, near)))
+        for (wanted, healthy, near) in (1..1 << 4)
+            .flat_map(|wanted| (0..1 << 6).map(move |healthy| (wanted, healthy)))
+            .flat_map(|(wanted, healthy)| (0..1 << 6).map(move |near| (wanted, healthy, near)))
         {
-            let (wanted, well, near) = (set(wanted), set(well), set(near));
-            let asked = sources(wanted, well, near, 4);
+            let (wanted, healthy, near) = (set(wanted), set(healthy), set(near));
+            let asked = sources(wanted, healthy, near, 4);
             assert!(
-                asked.difference(well).is_empty(),
+                asked.difference(healthy).is_empty(),
                 "nobody in trouble is asked"
             );
             let gives_all =
                 |blocks: FragmentSet| blocks.len() >= 4 || wanted.difference(blocks).is_empty();
             let others = (0..1 << 6).map(set);
-            let others = others.filter(|it| it.difference(well).is_empty() && gives_all(*it));
+            let others = others.filter(|it| it.difference(healthy).is_empty() && gives_all(*it));
             let Some(least) = others.map(|it| far(it, near)).min() else {
                 continue;
             };
             if gives_all(asked) {
-                assert_eq!(far(asked, near), least, "{wanted:?} {well:?} {near:?}");
+                assert_eq!(far(asked, near), least, "{wanted:?} {healthy:?} {near:?}");
             } else {
                 // A wanted block is on an unhealthy drive. The blocks needed to rebuild it are
                 // requested later.
-                assert!(far(asked, near) <= least, "{wanted:?} {well:?} {near:?}");
+                assert!(far(asked, near) <= least, "{wanted:?} {healthy:?} {near:?}");
             }
         }
     }

@@ -21,26 +21,26 @@ pub(super) struct Occupancy<'a> {
     zones: Vec<ZoneLoad>,
     /// The nodes that hold a fragment, each with its number of fragments.
     nodes: Vec<(usize, usize)>,
-    /// `most` is the highest fragment count of any zone. `least` is the lowest among zones with an
+    /// `max` is the highest fragment count of any zone. `min` is the lowest among zones with an
     /// unused drive.
-    most: usize,
-    least: Option<usize>,
+    max: usize,
+    min: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct ZoneLoad {
     zone: usize,
     fragments: usize,
-    /// `most` is the highest fragment count of the zone's nodes. `least` is the lowest among nodes
+    /// `max` is the highest fragment count of the zone's nodes. `min` is the lowest among nodes
     /// with an unused drive.
-    most: usize,
-    least: Option<usize>,
+    max: usize,
+    min: Option<usize>,
 }
 
 /// The zones and nodes to which one fragment may move.
 #[derive(Debug)]
 pub(super) struct AllowedMoves<'a> {
-    of: &'a Occupancy<'a>,
+    occupancy: &'a Occupancy<'a>,
     pub(super) zone: usize,
     pub(super) node: usize,
     pub(super) leaves_zone: bool,
@@ -50,11 +50,11 @@ pub(super) struct AllowedMoves<'a> {
 }
 
 impl<'a> Occupancy<'a> {
-    pub(super) fn of(tree: &'a DriveTree, on: &[Option<usize>]) -> Self {
-        let mut nodes: Vec<(usize, usize)> = Vec::with_capacity(on.len());
-        for &drive in on.iter().flatten() {
+    pub(super) fn of(tree: &'a DriveTree, drives: &[Option<usize>]) -> Self {
+        let mut nodes: Vec<(usize, usize)> = Vec::with_capacity(drives.len());
+        for &drive in drives.iter().flatten() {
             let node = tree.drives[drive].node;
-            match nodes.iter_mut().find(|one| one.0 == node) {
+            match nodes.iter_mut().find(|entry| entry.0 == node) {
                 Some((_, fragments)) => *fragments += 1,
                 None => nodes.push((node, 1)),
             }
@@ -69,13 +69,13 @@ impl<'a> Occupancy<'a> {
         let least = if zones.len() < tree.zones.len() {
             Some(0)
         } else {
-            let open = zones.iter().filter(|load| load.least.is_some());
+            let open = zones.iter().filter(|load| load.min.is_some());
             open.map(|load| load.fragments).min()
         };
         Self {
             tree,
-            most: zones.iter().map(|load| load.fragments).max().unwrap_or(0),
-            least,
+            max: zones.iter().map(|load| load.fragments).max().unwrap_or(0),
+            min: least,
             zones,
             nodes,
         }
@@ -87,7 +87,7 @@ impl<'a> Occupancy<'a> {
         let differ =
             |most: usize, least: Option<usize>| least.is_some_and(|least| most > least + 1);
         let mut zones = self.zones.iter();
-        differ(self.most, self.least) || zones.any(|zone| differ(zone.most, zone.least))
+        differ(self.max, self.min) || zones.any(|zone| differ(zone.max, zone.min))
     }
 
     fn zone(&self, zone: usize) -> ZoneLoad {
@@ -95,48 +95,48 @@ impl<'a> Occupancy<'a> {
         found.copied().unwrap_or(ZoneLoad {
             zone,
             fragments: 0,
-            most: 0,
-            least: Some(0),
+            max: 0,
+            min: Some(0),
         })
     }
 
     fn on_node(&self, node: usize) -> usize {
-        let found = self.nodes.iter().find(|one| one.0 == node);
-        found.map_or(0, |one| one.1)
+        let found = self.nodes.iter().find(|entry| entry.0 == node);
+        found.map_or(0, |entry| entry.1)
     }
 
     /// Returns the allowed destinations of the fragment on `drive`.
-    pub(super) fn ways(&self, drive: usize) -> AllowedMoves<'_> {
+    pub(super) fn allowed_moves(&self, drive: usize) -> AllowedMoves<'_> {
         let leaf = &self.tree.drives[drive];
         let zone = self.zone(leaf.zone);
         let fragments = self.on_node(leaf.node);
-        let leaves_node = fragments == zone.most;
+        let leaves_node = fragments == zone.max;
         AllowedMoves {
-            of: self,
+            occupancy: self,
             zone: leaf.zone,
             node: leaf.node,
-            leaves_zone: leaves_node && self.gives(&zone),
+            leaves_zone: leaves_node && self.can_give(&zone),
             leaves_node,
             fragments,
         }
     }
 
     /// Returns whether a zone can give one fragment to another zone.
-    fn gives(&self, zone: &ZoneLoad) -> bool {
+    fn can_give(&self, zone: &ZoneLoad) -> bool {
         let takes = |least| {
-            self.least
-                .is_some_and(|zones| zones < zone.fragments && least < zone.most)
+            self.min
+                .is_some_and(|zones| zones < zone.fragments && least < zone.max)
         };
-        zone.fragments == self.most && self.fewest_in_least().is_some_and(takes)
+        zone.fragments == self.max && self.fewest_in_least().is_some_and(takes)
     }
 
     /// Returns whether a zone can take one more fragment.
-    fn takes(&self, zone: &ZoneLoad) -> bool {
-        let full = self.zones.iter().filter(|load| load.fragments == self.most);
-        let most = full.map(|load| load.most).max().unwrap_or(0);
-        Some(zone.fragments) == self.least
-            && zone.fragments < self.most
-            && zone.least.is_some_and(|least| least < most)
+    fn can_take(&self, zone: &ZoneLoad) -> bool {
+        let full = self.zones.iter().filter(|load| load.fragments == self.max);
+        let most = full.map(|load| load.max).max().unwrap_or(0);
+        Some(zone.fragments) == self.min
+            && zone.fragments < self.max
+            && zone.min.is_some_and(|least| least < most)
     }
 
     /// Returns the lowest fragment count of a node in the zones with the fewest fragments.
@@ -147,25 +147,29 @@ impl<'a> Occupancy<'a> {
         let least = self
             .zones
             .iter()
-            .filter(|load| Some(load.fragments) == self.least);
-        least.filter_map(|load| load.least).min()
+            .filter(|load| Some(load.fragments) == self.min);
+        least.filter_map(|load| load.min).min()
     }
 }
 
 impl ZoneLoad {
     fn of(tree: &DriveTree, zone: usize, nodes: &[(usize, usize)]) -> Self {
-        let here = || nodes.iter().filter(|one| tree.nodes[one.0].zone == zone);
+        let here = || {
+            nodes
+                .iter()
+                .filter(|entry| tree.nodes[entry.0].zone == zone)
+        };
         let least = if here().count() < tree.zones[zone].len() {
             Some(0)
         } else {
-            let open = here().filter(|one| one.1 < tree.nodes[one.0].drives.len());
-            open.map(|one| one.1).min()
+            let open = here().filter(|entry| entry.1 < tree.nodes[entry.0].drives.len());
+            open.map(|entry| entry.1).min()
         };
         Self {
             zone,
-            fragments: here().map(|one| one.1).sum(),
-            most: here().map(|one| one.1).max().unwrap_or(0),
-            least,
+            fragments: here().map(|entry| entry.1).sum(),
+            max: here().map(|entry| entry.1).max().unwrap_or(0),
+            min: least,
         }
     }
 }
@@ -173,16 +177,17 @@ impl ZoneLoad {
 impl AllowedMoves<'_> {
     /// Returns whether the fragment may move to some node of `zone`.
     pub(super) fn enters_zone(&self, zone: usize) -> bool {
-        let of = self.of;
-        zone == self.zone || self.leaves_zone && Some(of.zone(zone).fragments) == of.least
+        let occupancy = self.occupancy;
+        zone == self.zone
+            || self.leaves_zone && Some(occupancy.zone(zone).fragments) == occupancy.min
     }
 
     /// Returns whether the fragment may move to `node`, given that it may enter the node's zone.
     pub(super) fn enters_node(&self, node: usize) -> bool {
-        let fragments = self.of.on_node(node);
-        let zone = self.of.zone(self.of.tree.nodes[node].zone);
+        let fragments = self.occupancy.on_node(node);
+        let zone = self.occupancy.zone(self.occupancy.tree.nodes[node].zone);
         node == self.node
-            || self.leaves_node && Some(fragments) == zone.least && fragments < self.fragments
+            || self.leaves_node && Some(fragments) == zone.min && fragments < self.fragments
     }
 }
 
@@ -192,15 +197,15 @@ pub(super) struct Limits {
     zones: Vec<Sum>,
     nodes: Vec<Sum>,
     /// Total bytes of one fragment of every blob.
-    each: u64,
+    one_fragment_bytes: u64,
 }
 
 /// Byte totals over the blobs that have a fragment in one zone or node.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sum {
-    least: u64,
-    most: u64,
-    each: u64,
+    min: u64,
+    max: u64,
+    one_fragment_bytes: u64,
 }
 
 impl Limits {
@@ -208,7 +213,7 @@ impl Limits {
         Self {
             zones: vec![Sum::default(); tree.zones.len()],
             nodes: vec![Sum::default(); tree.nodes.len()],
-            each: 0,
+            one_fragment_bytes: 0,
         }
     }
 
@@ -217,16 +222,18 @@ impl Limits {
         if blob.zones.is_empty() {
             return;
         }
-        self.each += bytes;
+        self.one_fragment_bytes += bytes;
         for zone in &blob.zones {
-            let (gives, takes) = (blob.gives(zone), blob.takes(zone));
+            let (gives, takes) = (blob.can_give(zone), blob.can_take(zone));
             self.zones[zone.zone].add(bytes, zone.fragments, gives, takes);
-            let is_uneven = zone.least.is_some_and(|least| least < zone.most);
+            let is_uneven = zone.min.is_some_and(|least| least < zone.max);
             let here = blob.nodes.iter();
-            for &(node, fragments) in here.filter(|one| blob.tree.nodes[one.0].zone == zone.zone) {
-                let gives = fragments == zone.most && (is_uneven || gives);
-                let has_room = fragments < blob.tree.nodes[node].drives.len();
-                let takes = has_room && Some(fragments) == zone.least && (is_uneven || takes);
+            for &(node, fragments) in
+                here.filter(|entry| blob.tree.nodes[entry.0].zone == zone.zone)
+            {
+                let gives = fragments == zone.max && (is_uneven || gives);
+                let has_unused_drive = fragments < blob.tree.nodes[node].drives.len();
+                let takes = has_unused_drive && Some(fragments) == zone.min && (is_uneven || takes);
                 self.nodes[node].add(bytes, fragments, gives, takes);
             }
         }
@@ -234,28 +241,28 @@ impl Limits {
 
     /// Returns the maximum bytes that a drive can hold, which is one fragment of every blob.
     pub(super) const fn of_drive(&self) -> u64 {
-        self.each
+        self.one_fragment_bytes
     }
 
     pub(super) fn of_zone(&self, zone: usize) -> (u64, u64) {
-        self.zones[zone].range(self.each)
+        self.zones[zone].range(self.one_fragment_bytes)
     }
 
     pub(super) fn of_node(&self, node: usize) -> (u64, u64) {
-        self.nodes[node].range(self.each)
+        self.nodes[node].range(self.one_fragment_bytes)
     }
 }
 
 impl Sum {
     fn add(&mut self, bytes: u64, fragments: usize, gives: bool, takes: bool) {
-        self.least += bytes * (fragments - usize::from(gives)) as u64;
-        self.most += bytes * (fragments + usize::from(takes)) as u64;
-        self.each += bytes;
+        self.min += bytes * (fragments - usize::from(gives)) as u64;
+        self.max += bytes * (fragments + usize::from(takes)) as u64;
+        self.one_fragment_bytes += bytes;
     }
 
     /// Returns the minimum and maximum bytes. The maximum includes one fragment of each blob that
     /// has none here yet.
     const fn range(self, each: u64) -> (u64, u64) {
-        (self.least, self.most + (each - self.each))
+        (self.min, self.max + (each - self.one_fragment_bytes))
     }
 }

@@ -51,12 +51,13 @@ impl PoolUsage {
     pub(super) fn plan(self, least_bytes: u64) -> PoolPlan {
         let shares = shares::shares(&self.tree, &self.held, &self.limits);
         let loads = self.held.iter().zip(shares).map(|(&held, share)| {
-            let away = held.abs_diff(share);
+            let deviation = held.abs_diff(share);
             Load {
                 share,
                 first: held,
                 now: held,
-                is_far: permille(away, share) >= FAR_PERMILLE && away >= least_bytes.max(1),
+                is_far: permille(deviation, share) >= FAR_PERMILLE
+                    && deviation >= least_bytes.max(1),
             }
         });
         PoolPlan::new(self.tree, loads.collect(), self.spread)
@@ -72,7 +73,7 @@ impl PoolUsage {
     }
 }
 
-/// Returns the moves that `spread` would make for a blob whose fragments are `on` these drives.
+/// Returns the moves that `spread` would make for a blob whose fragments are `after` these drives.
 fn misplaced(
     tree: &DriveTree,
     spread: Option<&Spread>,
@@ -90,7 +91,7 @@ fn misplaced(
 pub(super) struct PoolPlan {
     tree: DriveTree,
     loads: Vec<Load>,
-    takers: TargetIndex,
+    targets: TargetIndex,
     spread: Option<Spread>,
     /// Bytes of all placements, and of those that the second pass has visited so far.
     total_bytes: u64,
@@ -112,9 +113,9 @@ struct Load {
 
 impl PoolPlan {
     fn new(tree: DriveTree, loads: Vec<Load>, spread: Option<Spread>) -> Self {
-        let mut takers = TargetIndex::new(&tree);
+        let mut targets = TargetIndex::new(&tree);
         for (drive, load) in loads.iter().enumerate() {
-            takers.set(&tree, drive, load.rank_as_taker());
+            targets.set(&tree, drive, load.rank_as_target());
         }
         Self {
             total_bytes: loads.iter().map(|load| load.first).sum(),
@@ -122,7 +123,7 @@ impl PoolPlan {
             is_wanted: loads.iter().any(|load| load.is_far),
             tree,
             loads,
-            takers,
+            targets,
             spread,
         }
     }
@@ -136,13 +137,13 @@ impl PoolPlan {
     }
 
     pub(super) fn worst_permille(&self) -> u64 {
-        let away = |load: &Load| permille(load.now.abs_diff(load.share), load.share);
-        self.loads.iter().map(away).max().unwrap_or_default()
+        let deviation = |load: &Load| permille(load.now.abs_diff(load.share), load.share);
+        self.loads.iter().map(deviation).max().unwrap_or_default()
     }
 
     pub(super) fn close(&mut self, drive: DriveId) {
         if let Some(&drive) = self.tree.by_id.get(&drive) {
-            self.takers.set(&self.tree, drive, None);
+            self.targets.set(&self.tree, drive, None);
         }
     }
 
@@ -158,22 +159,22 @@ impl PoolPlan {
             return Vec::new();
         }
         let mut blob = BlobMoves {
-            on: before.clone(),
+            after: before.clone(),
             before,
             bytes,
         };
         let mut moves = Vec::new();
-        while let Some((which, from, to)) = self.next_move(&blob) {
+        while let Some((fragment, from, to)) = self.next_move(&blob) {
             self.loads[from].now -= bytes;
             self.loads[to].now += bytes;
             for drive in [from, to] {
-                if self.takers.has(drive) {
-                    let rank = self.loads[drive].rank_as_taker();
-                    self.takers.set(&self.tree, drive, rank);
+                if self.targets.has(drive) {
+                    let rank = self.loads[drive].rank_as_target();
+                    self.targets.set(&self.tree, drive, rank);
                 }
             }
-            blob.on[which] = Some(to);
-            let index = u8::try_from(which).expect("a blob has at most 48 fragments");
+            blob.after[fragment] = Some(to);
+            let index = u8::try_from(fragment).expect("a blob has at most 48 fragments");
             moves.push(FragmentMove {
                 index: FragmentIndex(index),
                 from: self.tree.drives[from].id,
@@ -188,21 +189,21 @@ impl PoolPlan {
     fn next_move(&self, blob: &BlobMoves) -> Option<(usize, usize, usize)> {
         // Blobs written since the first pass can push `seen_bytes` beyond the total.
         let progress = rank(self.seen_bytes, self.total_bytes).min(WHOLE);
-        let here = blob.on.iter().zip(&blob.before).enumerate();
-        let mut givers: Vec<(usize, usize)> = here
+        let here = blob.after.iter().zip(&blob.before).enumerate();
+        let mut sources: Vec<(usize, usize)> = here
             .filter(|(_, (now, before))| now == before)
-            .filter_map(|(which, (now, _))| Some((which, (*now)?)))
+            .filter_map(|(fragment, (now, _))| Some((fragment, (*now)?)))
             .filter(|&(_, drive)| self.loads[drive].can_give(blob.bytes))
             .collect();
-        if givers.is_empty() {
+        if sources.is_empty() {
             return None;
         }
-        givers.sort_by_key(|&(_, drive)| {
+        sources.sort_by_key(|&(_, drive)| {
             let load = &self.loads[drive];
             std::cmp::Reverse(rank(load.now, load.share))
         });
-        let occupancy = Occupancy::of(&self.tree, &blob.on);
-        givers.into_iter().find_map(|(which, from)| {
+        let occupancy = Occupancy::of(&self.tree, &blob.after);
+        sources.into_iter().find_map(|(fragment, from)| {
             let limit = if self.loads[from].is_behind(progress) {
                 u64::MAX
             } else {
@@ -210,11 +211,13 @@ impl PoolPlan {
             };
             let fits = |drive: usize| {
                 self.loads[drive].lacks() >= blob.bytes
-                    && !blob.on.contains(&Some(drive))
+                    && !blob.after.contains(&Some(drive))
                     && !blob.before.contains(&Some(drive))
             };
-            let to = self.takers.first(&occupancy.ways(from), limit, fits)?;
-            Some((which, from, to))
+            let to = self
+                .targets
+                .first(&occupancy.allowed_moves(from), limit, fits)?;
+            Some((fragment, from, to))
         })
     }
 }
@@ -223,7 +226,7 @@ impl PoolPlan {
 struct BlobMoves {
     /// The drive of each fragment, before and after the moves chosen so far.
     before: Vec<Option<usize>>,
-    on: Vec<Option<usize>>,
+    after: Vec<Option<usize>>,
     /// Length of one fragment.
     bytes: u64,
 }
@@ -255,7 +258,7 @@ impl Load {
     /// Returns the drive's rank as a target, lowest first. Drives far below their share come first,
     /// ordered by the fraction of their deficit that was filled. The other drives follow, emptiest
     /// first.
-    fn rank_as_taker(&self) -> Option<u64> {
+    fn rank_as_target(&self) -> Option<u64> {
         if self.lacks() == 0 {
             None
         } else if self.is_far && self.first < self.share {

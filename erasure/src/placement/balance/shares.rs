@@ -10,18 +10,18 @@ use super::tree::DriveTree;
 
 /// Returns each drive's share of the total bytes in `held`.
 pub(super) fn shares(tree: &DriveTree, held: &[u64], limits: &Limits) -> Vec<u64> {
-    let pour = FillModel {
+    let model = FillModel {
         tree,
         limits,
         most: (held.iter().zip(&tree.drives))
             .map(|(held, drive)| {
-                held.saturating_add(drive.room_bytes).min(limits.of_drive()) as f64
+                held.saturating_add(drive.free_bytes).min(limits.of_drive()) as f64
             })
             .collect(),
         capacity: (held.iter().zip(&tree.drives))
-            .map(|(held, drive)| match drive.room_bytes {
+            .map(|(held, drive)| match drive.free_bytes {
                 0 => drive.capacity_bytes as f64,
-                room => drive.capacity_bytes.min(held.saturating_add(room)) as f64,
+                free_bytes => drive.capacity_bytes.min(held.saturating_add(free_bytes)) as f64,
             })
             .collect(),
     };
@@ -29,20 +29,20 @@ pub(super) fn shares(tree: &DriveTree, held: &[u64], limits: &Limits) -> Vec<u64
     let total = held.iter().sum::<u64>() as f64;
     let level = level_of(total, |level| {
         (0..tree.zones.len())
-            .map(|zone| pour.zone(zone, level))
+            .map(|zone| model.zone(zone, level))
             .sum()
     });
     for (zone, nodes) in tree.zones.iter().enumerate() {
-        let level = level_of(pour.zone(zone, level), |level| {
-            nodes.iter().map(|&node| pour.node(node, level)).sum()
+        let level = level_of(model.zone(zone, level), |level| {
+            nodes.iter().map(|&node| model.node(node, level)).sum()
         });
         for &node in nodes {
             let drives = &tree.nodes[node].drives;
-            let level = level_of(pour.node(node, level), |level| {
-                drives.iter().map(|&drive| pour.drive(drive, level)).sum()
+            let level = level_of(model.node(node, level), |level| {
+                drives.iter().map(|&drive| model.drive(drive, level)).sum()
             });
             for &drive in drives {
-                shares[drive] = pour.drive(drive, level).round() as u64;
+                shares[drive] = model.drive(drive, level).round() as u64;
             }
         }
     }

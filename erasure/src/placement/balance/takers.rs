@@ -45,60 +45,60 @@ impl TargetIndex {
     /// satisfies `fits`.
     pub(super) fn first(
         &self,
-        ways: &AllowedMoves<'_>,
+        allowed: &AllowedMoves<'_>,
         limit: u64,
         fits: impl Fn(usize) -> bool,
     ) -> Option<usize> {
-        let mut looks = MOST_LOOKS;
-        let mut of_node = |node: usize| {
-            let below = self.drives[node].range(..(limit, 0)).map(|one| one.1);
+        let mut remaining = MAX_EXAMINED;
+        let mut first_in_node = |node: usize| {
+            let below = self.drives[node].range(..(limit, 0)).map(|entry| entry.1);
             below
-                .take_while(|_| spend(&mut looks))
+                .take_while(|_| spend(&mut remaining))
                 .find(|&drive| fits(drive))
         };
-        if !ways.leaves_node {
-            return of_node(ways.node);
+        if !allowed.leaves_node {
+            return first_in_node(allowed.node);
         }
-        let mut of_zone = |zone: usize| {
-            let below = self.nodes[zone].range(..(limit, 0)).map(|one| one.1);
+        let mut first_in_zone = |zone: usize| {
+            let below = self.nodes[zone].range(..(limit, 0)).map(|entry| entry.1);
             below
-                .filter(|&node| ways.enters_node(node))
-                .find_map(&mut of_node)
+                .filter(|&node| allowed.enters_node(node))
+                .find_map(&mut first_in_node)
         };
-        if !ways.leaves_zone {
-            return of_zone(ways.zone);
+        if !allowed.leaves_zone {
+            return first_in_zone(allowed.zone);
         }
-        let below = self.zones.range(..(limit, 0)).map(|one| one.1);
+        let below = self.zones.range(..(limit, 0)).map(|entry| entry.1);
         below
-            .filter(|&zone| ways.enters_zone(zone))
-            .find_map(of_zone)
+            .filter(|&zone| allowed.enters_zone(zone))
+            .find_map(first_in_zone)
     }
 }
 
 /// Replaces a member's rank. Returns the set's lowest rank before and after the change.
 fn exchange(
-    of: &mut BTreeSet<(u64, usize)>,
+    ranked: &mut BTreeSet<(u64, usize)>,
     member: usize,
     old: Option<u64>,
     new: Option<u64>,
 ) -> (Option<u64>, Option<u64>) {
-    let first = |of: &BTreeSet<(u64, usize)>| of.first().map(|one| one.0);
-    let before = first(of);
+    let first = |ranked: &BTreeSet<(u64, usize)>| ranked.first().map(|entry| entry.0);
+    let before = first(ranked);
     if let Some(old) = old {
-        of.remove(&(old, member));
+        ranked.remove(&(old, member));
     }
     if let Some(new) = new {
-        of.insert((new, member));
+        ranked.insert((new, member));
     }
-    (before, first(of))
+    (before, first(ranked))
 }
 
-fn spend(looks: &mut usize) -> bool {
-    *looks = looks.saturating_sub(1);
-    *looks > 0
+fn spend(remaining: &mut usize) -> bool {
+    *remaining = remaining.saturating_sub(1);
+    *remaining > 0
 }
 
 /// Maximum number of drives examined for one fragment. Up to 48 may be unsuitable because they
 /// already hold a fragment of the blob. The rest allows for drives whose deficit is smaller than
 /// the fragment.
-const MOST_LOOKS: usize = 100;
+const MAX_EXAMINED: usize = 100;

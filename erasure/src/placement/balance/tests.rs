@@ -166,7 +166,7 @@ impl Cluster {
                 for which in 0..on.len() {
                     let from = on[which].expect("all were placed");
                     let occupancy = Occupancy::of(&tree, on);
-                    let ways = occupancy.ways(from);
+                    let ways = occupancy.allowed_moves(from);
                     let after = level(from, held[from] - *bytes);
                     let to = (0..held.len())
                         .filter(|to| !on.contains(&Some(*to)))

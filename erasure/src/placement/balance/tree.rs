@@ -22,7 +22,7 @@ pub(super) struct Leaf {
     pub(super) node: usize,
     pub(super) capacity_bytes: u64,
     /// Bytes that the drive can still accept.
-    pub(super) room_bytes: u64,
+    pub(super) free_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl DriveTree {
                 zone,
                 node,
                 capacity_bytes: drive.capacity_bytes.max(1),
-                room_bytes: match drive.state {
+                free_bytes: match drive.state {
                     DriveState::Online if !drive.is_damaged() => drive.free_bytes,
                     _ => 0,
                 },

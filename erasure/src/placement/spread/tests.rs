@@ -155,8 +155,8 @@ proptest! {
         let mut drives = Vec::new();
         for (zone, nodes) in nodes_of_zones.iter().enumerate() {
             for (node, count) in nodes.iter().enumerate() {
-                let of_node = (0..*count).map(|_| drive_in(&zone.to_string(), &node.to_string()));
-                drives.extend(of_node);
+                let node_counts = (0..*count).map(|_| drive_in(&zone.to_string(), &node.to_string()));
+                drives.extend(node_counts);
             }
         }
         let here = pool();

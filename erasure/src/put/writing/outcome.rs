@@ -29,7 +29,7 @@ impl Writing<'_> {
                 })
             });
         QuorumLost {
-            left: self.left(),
+            left: self.leftovers(),
             layout: self.spec.layout,
             protect: self.spec.protect,
             needed: usize::from(self.spec.write_quorum()),
@@ -39,7 +39,7 @@ impl Writing<'_> {
     }
 
     /// Returns the fragments that may remain on drives because they were asked to commit.
-    fn left(&self) -> Vec<(DriveId, FragmentId)> {
+    fn leftovers(&self) -> Vec<(DriveId, FragmentId)> {
         let strays = self.strays.iter();
         let strays = strays.map(|stray| (stray.drive, self.header(usize::from(stray.index.0)).id));
         let placed = self.fragments.iter().enumerate();
@@ -74,12 +74,12 @@ impl Writing<'_> {
             strays,
             ..
         } = self;
-        shared.counting.blobs_put.add(1);
+        shared.counters.blobs_put.add(1);
         shared
-            .counting
+            .counters
             .bytes_put
             .add(usize::try_from(spec.len).unwrap_or(usize::MAX));
-        shared.counting.fragments_owed.add(debts.len());
+        shared.counters.fragments_owed.add(debts.len());
         let placement = Placement {
             region: spec.pool.region,
             generation: spec.generation,

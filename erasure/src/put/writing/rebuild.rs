@@ -17,35 +17,36 @@ use holdfast_types::{BlobLocation, Drive, DriveId, Placement};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Fragment, Writing};
-use crate::get::reading::{Reading, Unavailable, Wanted};
+use crate::get::reading::{Reading, Unavailable, WantedBlock};
 use crate::get::run::{Begun, Run};
-use crate::health::Use;
-use crate::placement::{Order, pick, room_for, weighted};
+use crate::health::Access;
+use crate::placement::{Order, pick, space_needed, weighted};
 use crate::put::quorum::FragmentSet;
 use crate::put::writer::Message;
 use crate::put::{STALL, SpareDrives};
 
 impl Writing<'_> {
-    /// Returns whether the `kept` fragments suffice, given that the missing ones can be rebuilt on
+    /// Returns whether the `not_lost` fragments suffice, given that the missing ones can be rebuilt on
     /// other drives.
     pub(super) fn can_rebuild_from(&mut self, kept: FragmentSet) -> bool {
         // This runs for every stripe, so the result is cached. It expires, because a zone outage
         // becomes known shortly after the first failures.
-        let is_known =
-            |(of, at): (FragmentSet, Instant)| of == kept && at.elapsed() < LOOKED_AT_EVERY;
+        let is_known = |(checked_set, at): (FragmentSet, Instant)| {
+            checked_set == kept && at.elapsed() < DRIVE_CHECK_INTERVAL
+        };
         if !self.rebuildable.is_some_and(is_known) {
             self.rebuildable = self.targets(kept).map(|_| (kept, Instant::now()));
         }
         self.rebuildable.is_some()
     }
 
-    /// Returns target drives for all fragments outside `kept`, if they would meet the write rule.
+    /// Returns target drives for all fragments outside `not_lost`, if they would meet the write rule.
     pub(super) fn targets(&self, kept: FragmentSet) -> Option<Vec<(usize, Drive)>> {
         let (layout, shared) = (self.spec.layout, self.shared);
-        if self.others == SpareDrives::Forbidden || kept.len() < usize::from(layout.k()) {
+        if self.spare_policy == SpareDrives::Forbidden || kept.len() < usize::from(layout.k()) {
             return None;
         }
-        let room = room_for(layout.fragment_len(self.spec.len));
+        let needed_bytes = space_needed(layout.fragment_len(self.spec.len));
         let drives = shared.store.drives();
         let keeps = |drive: &&Drive| {
             let mut fragments = self.fragments.iter().enumerate();
@@ -53,10 +54,10 @@ impl Writing<'_> {
         };
         let taken: Vec<&Drive> = drives.iter().filter(keeps).collect();
         let is_free = |drive: &&Drive| {
-            self.spec.pool.can_write(drive, room)
+            self.spec.pool.can_write(drive, needed_bytes)
                 && !keeps(drive)
-                && !self.may_have_some(drive.id)
-                && !shared.health.suspect(drive.id, Use::Write)
+                && !self.may_hold_leftover(drive.id)
+                && !shared.health.is_suspect(drive.id, Access::Write)
         };
         let free: Vec<&Drive> = drives.iter().filter(is_free).collect();
         let missing = (0..self.fragments.len()).filter(|&index| !kept.contains(index));
@@ -80,7 +81,7 @@ impl Writing<'_> {
 
     /// Returns whether the drive may hold a leftover fragment of this blob. It must then not
     /// receive another one.
-    fn may_have_some(&self, drive: DriveId) -> bool {
+    fn may_hold_leftover(&self, drive: DriveId) -> bool {
         let mut fragments = self.fragments.iter();
         fragments.any(|it| it.committed_on() == Some(drive))
             || self.strays.iter().any(|stray| stray.drive == drive)
@@ -129,12 +130,12 @@ impl Writing<'_> {
             .map(|(index, drive)| (index, drive, self.header(index)))
             .collect();
         let store = &self.shared.store;
-        let asked = lost.into_iter().map(async |(index, drive, header)| {
+        let checks = lost.into_iter().map(async |(index, drive, header)| {
             let found = timeout(STALL, store.stat(drive, &header.id)).await;
             let has_it = found.is_ok_and(|found| found.is_ok_and(|found| found == header));
             has_it.then_some((index, drive))
         });
-        let found = join_all(asked).await;
+        let found = join_all(checks).await;
         for (index, drive) in found.into_iter().flatten() {
             self.fragments[index] = Fragment::Durable(drive);
         }
@@ -163,13 +164,13 @@ impl Writing<'_> {
         tracing::info!(%blob, fragments, "drives failed during a write: rebuilding their fragments on other drives");
         let indices: Vec<usize> = targets.iter().map(|target| target.0).collect();
         for (index, drive) in &targets {
-            self.hand_over(*index, drive, Vec::new());
+            self.restart_on(*index, drive, Vec::new());
         }
         let reading = Arc::new(Reading::new(Arc::clone(self.shared), location, &indices));
         let fed = self.feed(&reading, &indices).await;
         for index in reading.found_damaged() {
             if let Fragment::Durable(drive) = self.fragments[index] {
-                self.lose(
+                self.mark_lost(
                     index,
                     drive,
                     "it was found damaged right after the write".to_owned(),
@@ -183,7 +184,7 @@ impl Writing<'_> {
     /// Writes the rebuilt blocks of the restarted fragments, and commits them.
     async fn feed(&mut self, reading: &Arc<Reading>, begun: &[usize]) -> Result<(), Unavailable> {
         for stripe in 0..self.spec.layout.stripes(self.spec.len) {
-            let blocks = rebuilt(reading, begun, stripe).await?;
+            let blocks = rebuild_stripe(reading, begun, stripe).await?;
             self.deliver(|index| Message::Block(blocks[&index].clone()))
                 .await;
             let mut fragments = self.fragments.iter();
@@ -197,17 +198,17 @@ impl Writing<'_> {
 }
 
 /// The interval at which fragment stores check their drives.
-const LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
+const DRIVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Rebuilds the blocks of these fragments in one stripe.
-async fn rebuilt(
+async fn rebuild_stripe(
     reading: &Arc<Reading>,
     fragments: &[usize],
     stripe: u64,
 ) -> Result<BTreeMap<usize, Bytes>, Unavailable> {
     let wanted = fragments
         .iter()
-        .map(|&fragment| Wanted { fragment, stripe });
+        .map(|&fragment| WantedBlock { fragment, stripe });
     let mut run = Run::start(Arc::clone(reading), stripe..stripe + 1, wanted, Begun::Yes);
     let mut blocks = BTreeMap::new();
     while let Some(block) = run.next().await {

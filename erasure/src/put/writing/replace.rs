@@ -20,7 +20,7 @@ impl Writing<'_> {
             let Some(drive) = self.take_spare() else {
                 break;
             };
-            self.hand_over(index, &drive, backlog(sent, index));
+            self.restart_on(index, &drive, backlog(sent, index));
             replaced.push(index);
         }
         replaced.extend(self.try_again(sent));
@@ -28,7 +28,7 @@ impl Writing<'_> {
     }
 
     /// Restarts a lost fragment on another drive.
-    pub(super) fn hand_over(&mut self, index: usize, drive: &Drive, backlog: Vec<Bytes>) {
+    pub(super) fn restart_on(&mut self, index: usize, drive: &Drive, backlog: Vec<Bytes>) {
         if let Some(old) = self.fragments[index].committed_on() {
             self.strays.push(Stray {
                 index: fragment_index(index),
@@ -38,7 +38,7 @@ impl Writing<'_> {
         let write = self.begin(index, drive.id, backlog, Attempt::First);
         self.rule.moved(index, drive);
         self.fragments[index] = Fragment::Open(write, drive.id);
-        self.shared.counting.fragments_replaced.add(1);
+        self.shared.counters.fragments_replaced.add(1);
     }
 
     /// Retries lost fragments on the drives that failed, if the write rule can't be met without
@@ -46,7 +46,7 @@ impl Writing<'_> {
     /// fragments.
     fn try_again(&mut self, sent: &[Vec<Bytes>]) -> Vec<usize> {
         let mut tried = Vec::new();
-        if self.rule.met_by(self.kept()) {
+        if self.rule.met_by(self.not_lost()) {
             return tried;
         }
         for index in 0..self.fragments.len() {
@@ -66,7 +66,7 @@ impl Writing<'_> {
 
     /// Takes the spare whose failure domain holds the fewest of the remaining fragments.
     fn take_spare(&mut self) -> Option<Drive> {
-        let kept = self.kept();
+        let kept = self.not_lost();
         let best = (0..self.spares.len())
             .min_by_key(|&spare| self.rule.shared_with(&self.spares[spare], kept))?;
         Some(self.spares.remove(best))
