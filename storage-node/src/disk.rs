@@ -9,7 +9,7 @@
 //! builds them, and they never contain input from a client or peer.
 
 mod direct;
-mod look;
+mod read_only;
 mod real;
 #[cfg(feature = "testing")]
 mod sim;
@@ -25,7 +25,7 @@ use bytes::Bytes;
 use holdfast_types::Buffer;
 use serde::{Deserialize, Serialize};
 
-pub use look::ReadOnlyDisk;
+pub use read_only::ReadOnlyDisk;
 pub use real::RealDisk;
 #[cfg(feature = "testing")]
 pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival, Transfers};

@@ -9,8 +9,8 @@
 mod disks;
 mod file_systems;
 pub(crate) mod find;
+mod locator;
 mod new_drive;
-mod whereabouts;
 
 use std::fs;
 use std::io;
@@ -24,8 +24,8 @@ use crate::timeouts::within_limit;
 pub use disks::{DiskId, disk_of};
 pub use file_systems::FileSystems;
 pub use find::{FindError, LastServed, find, identities, refuse_twins};
+pub use locator::DriveLocator;
 pub use new_drive::{NewDrive, NewDriveError};
-pub use whereabouts::DriveLocator;
 
 /// The subfolder of the data folder that contains the drives.
 pub const DRIVES: &str = "drives";

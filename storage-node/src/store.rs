@@ -1,6 +1,6 @@
 //! The fragment store over the drives of this machine.
 
-mod open_drives;
+mod startup;
 
 use std::collections::BTreeMap;
 use std::io::PipeWriter;

@@ -12,9 +12,9 @@
 //!
 //! Memory: at most `k + m` blocks for each stripe of the run.
 
-mod again;
 mod far;
-mod mend;
+mod recover;
+mod retry;
 pub(crate) mod sources;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -35,7 +35,7 @@ use crate::health::Access;
 use crate::location::BlobLocationExt as _;
 use crate::put::quorum::FragmentSet;
 
-pub(crate) use again::Begun;
+pub(crate) use retry::Begun;
 pub(crate) use sources::sources;
 
 /// A drive that has not responded within this time has failed, even if there is no alternative.

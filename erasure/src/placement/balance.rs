@@ -18,7 +18,7 @@
 mod occupancy;
 mod pool;
 mod shares;
-mod takers;
+mod targets;
 mod tree;
 
 use holdfast_types::{BlobLocation, Drive, DriveId};

@@ -27,9 +27,9 @@ use crate::put::quorum::{FragmentSet, WriteRule};
 use crate::put::slow_drives::CommitTime;
 use crate::put::writer::{Attempt, FragmentWrite, Message};
 
+mod late_recovery;
 mod outcome;
 mod peers;
-mod rebuild;
 mod replace;
 
 /// Number of initial stripes kept for replay on a replacement drive. They are in memory anyway. By

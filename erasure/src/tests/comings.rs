@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use holdfast_types::{DriveId, FragmentStore as _};
 
 use super::{Lab, body_with, bytes, location, read, spec};
-use crate::get::reading::{Reading, Wanted};
+use crate::get::reading::{Reading, WantedBlock};
 use crate::get::run::{Begun, Run};
 use crate::{GetError, PutError, Receipt};
 
@@ -144,14 +144,14 @@ async fn what_another_run_found_lost_is_not_waited_for() {
     }
     let shared = Arc::clone(&lab.blobs.shared);
     let reading = Arc::new(Reading::new(shared, location(&receipt), &[]));
-    let wanted = (0..4).map(|fragment| Wanted {
+    let wanted = (0..4).map(|fragment| WantedBlock {
         fragment,
         stripe: 0,
     });
     let mut run = Run::start(Arc::clone(&reading), 0..1, wanted, Begun::No);
     // The parity is found missing after this run has begun, but before it requests parity.
-    reading.gone(4);
-    reading.gone(5);
+    reading.mark_missing(4);
+    reading.mark_missing(5);
     let error = run.next().await.unwrap().unwrap_err();
     assert_eq!((error.have, error.need), (3, 4));
     assert!(run.next().await.is_none());

@@ -11,13 +11,13 @@
 
 mod batch;
 mod checks;
+mod drive_states;
+mod files;
 mod link;
 mod own_node;
 mod reader;
+mod request_body;
 mod round_trips;
-mod seen;
-mod sent;
-mod slips;
 mod spool;
 mod writer;
 mod zones;
@@ -42,11 +42,11 @@ use http::{HeaderMap, Method};
 use parking_lot::RwLock;
 use tokio::time::{Instant, timeout};
 
+use self::drive_states::{DriveStates, awaited_cluster, usable_view};
 use self::link::Link;
 use self::own_node::CountedWriter;
 use self::reader::read_blocks;
-use self::seen::{DriveStates, awaited_cluster, usable_view};
-use self::sent::OutgoingBody;
+use self::request_body::OutgoingBody;
 use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
@@ -57,8 +57,8 @@ use crate::message::{
 use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
 
+pub use self::drive_states::DriveConflict;
 pub use self::link::{NodeAddress, NodeAddressError, Unreached};
-pub use self::seen::DriveConflict;
 
 /// A storage node that belongs to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,15 +5,15 @@
 //! outdated processes: the *epoch* identifies the database that owns the drives (`marks`), and the
 //! *fence* refuses deletes from a former lease holder (`fences`).
 
-mod answer;
 mod fences;
+mod files;
 mod findings;
 mod folders;
 mod fragments;
 mod marks;
 mod node;
 mod readiness;
-mod slips;
+mod response_body;
 mod spool;
 
 use std::sync::Arc;
@@ -33,8 +33,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
-use self::answer::ResponseBody;
 use self::marks::Marks;
+use self::response_body::ResponseBody;
 use crate::message::{Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
 
 pub use self::findings::BadFragment;
@@ -254,7 +254,7 @@ impl NodeApi {
             (_, ["drives", drive, kind @ ("slips" | "journal"), name @ ..]) if name.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                slips::handle(store, drive, kind, name.first().copied(), &head, body).await
+                files::handle(store, drive, kind, name.first().copied(), &head, body).await
             }
             (_, ["drives", drive, "fragments", fragment @ ..]) if fragment.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;

@@ -9,11 +9,11 @@
 //! Dropbox and ShardStore: a program that is simpler than the production code checks the production
 //! state.
 
+mod blob_problems;
 pub(crate) mod content;
 mod fragments;
 mod intact;
 mod journal;
-mod judge;
 mod progress;
 mod record;
 mod rows;
@@ -33,9 +33,9 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Clock, FragmentStore, Region};
 use tokio_util::sync::CancellationToken;
 
+use self::blob_problems::Severity;
 use self::content::{Content, HashOutcome, Reader};
 pub use self::intact::first_damage;
-use self::judge::Severity;
 pub use self::progress::{Phase, Progress, Watch};
 pub use self::record::Inconsistencies;
 pub use holdfast_model::verification::{

@@ -8,9 +8,9 @@
 //! A *full copy* is a regular, permanent copy in another region, and a *victim* is a copy on demand
 //! that is chosen for eviction. Each policy has a *budget* of bytes for copies on demand.
 
-mod heat;
 mod pins;
 mod plan;
+mod read_counts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,8 +25,8 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Region};
 use tokio::time::{Instant, timeout_at};
 
-use self::heat::ReadCounts;
 use self::plan::{Evictable, Plan, Space, Victim, WantedBlob};
+use self::read_counts::ReadCounts;
 
 /// Maximum copies that one transaction queues or drops.
 const BATCH_LEN: usize = 256;

@@ -7,7 +7,7 @@ use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
 
 use super::occupancy::{Limits, Occupancy};
 use super::shares;
-use super::takers::TargetIndex;
+use super::targets::TargetIndex;
 use super::tree::DriveTree;
 use crate::placement::spread::{FragmentMove, Spread};
 

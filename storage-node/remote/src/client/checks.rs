@@ -11,7 +11,7 @@ use http::{Method, StatusCode};
 use tokio::time::timeout;
 
 use super::link::Link;
-use super::sent::OutgoingBody;
+use super::request_body::OutgoingBody;
 use super::{RemoteStore, RequestError};
 use crate::message::{PROTOCOL, io_error};
 

@@ -32,8 +32,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use self::pools::{IDLE_TIMEOUT, Pools};
+use super::request_body::OutgoingBody;
 use super::round_trips::RoundTrips;
-use super::sent::OutgoingBody;
 use super::{Member, RequestError};
 use crate::message::{
     ASSESSES, DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,

@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 
 use super::link::Link;
 use super::or_store_error;
-use super::sent::OutgoingBody;
+use super::request_body::OutgoingBody;
 use crate::frame::{CHECKSUM_LEN, FrameError, Frames, checksum};
 use crate::message::{BAD_BLOCKS, STORED, describe, fragment_path, io_error};
 

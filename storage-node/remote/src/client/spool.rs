@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Shared;
 use super::batch::Batch;
 use super::link::Link;
-use super::sent::OutgoingBody;
+use super::request_body::OutgoingBody;
 use crate::frame::{FrameError, Frames, checksum};
 use crate::message::PROTOCOL;
 use crate::spool::{

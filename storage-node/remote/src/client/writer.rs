@@ -18,7 +18,7 @@ use super::DriveRoute;
 use super::batch::Batch;
 use super::link::Link;
 use super::or_store_error;
-use super::sent::OutgoingBody;
+use super::request_body::OutgoingBody;
 use super::zones::Zone;
 use crate::frame::{COMMIT, checksum, write_len};
 use crate::message::{describe, fragment_path, io_error};

@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{Method, Response};
 use http_body::Body;
 
-use super::answer::ResponseBody;
+use super::response_body::ResponseBody;
 use crate::frame::{COMMIT, Frames, checksum};
 use crate::message::{
     BAD_BLOCKS, DELETED, Failure, MAX_LISTED, STORED, WAITED, describe, parse_header,

@@ -28,7 +28,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::index::{BlockState, Checksum, Index};
-use super::answer::ResponseBody;
+use super::response_body::ResponseBody;
 use crate::frame::{CHECKSUM_LEN, Frames};
 use crate::message::{Failure, SpoolUsage};
 use crate::spool::{CLAIMED, HERE, LONGEST_WAIT, Lookup, PENDING, Renewal};

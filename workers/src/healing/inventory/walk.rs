@@ -98,10 +98,7 @@ impl Walk {
             generation: Generation(0),
             index: FragmentIndex(0),
         };
-        let after = self
-            .last
-            .as_ref()
-            .map_or(&floor, |last| last.max(&floor));
+        let after = self.last.as_ref().map_or(&floor, |last| last.max(&floor));
         let listed = store.list(drive, Some(after), LIST_PAGE).await?;
         self.has_ended = listed.len() < LIST_PAGE;
         if let Some(last) = listed.last() {

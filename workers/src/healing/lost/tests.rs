@@ -14,7 +14,7 @@ use holdfast_types::{BlobId, BlobLocation, Clock, Drive, DriveState, Generation}
 
 use super::*;
 use crate::healing::repair::Repairer;
-use crate::placement::moves::{Job, Kind, Mover, Role, TaskOptions, Task};
+use crate::placement::moves::{Job, Kind, Mover, Role, Task, TaskOptions};
 use crate::testing::{HOUR_MS, World, rounds};
 
 fn lost_drives(world: &World) -> LostDrives {

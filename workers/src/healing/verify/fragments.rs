@@ -21,7 +21,7 @@ use holdfast_types::{
     Placement, StoreError,
 };
 
-use super::judge::{self, FragmentState, ObservedFragment, Problem, Severity};
+use super::blob_problems::{self, FragmentState, ObservedFragment, Problem, Severity};
 use super::progress::Phase;
 use super::{OWNERS, Run, VerifyError, affected, record};
 use crate::healing::file_check::FileCheck;
@@ -59,7 +59,7 @@ impl Run<'_> {
             for blob in &page.blobs {
                 let observed = self.fragment_states(blob, &listings).await;
                 self.report.looked.fragments += observed.len() as u64;
-                let problems = judge::find_problems(blob, &observed);
+                let problems = blob_problems::find_problems(blob, &observed);
                 if !problems.is_empty() {
                     self.recheck_and_report(blob.blob, problems).await?;
                 }
@@ -141,7 +141,8 @@ impl Run<'_> {
         blob: &BlobAudit,
         listings: &Listings,
     ) -> Vec<ObservedFragment> {
-        let Some((placement, layout)) = judge::current(blob).filter(|_| blob.len > 0) else {
+        let Some((placement, layout)) = blob_problems::current(blob).filter(|_| blob.len > 0)
+        else {
             return Vec::new();
         };
         let current = Placement {
@@ -249,7 +250,7 @@ impl Run<'_> {
                 let observed = self
                     .fragment_states(&now, &Listings::individual(&self.verifier.store.drives()))
                     .await;
-                problems = judge::find_problems(&now, &observed);
+                problems = blob_problems::find_problems(&now, &observed);
                 debts = record::new_debts(&now, &observed, &self.verifier.region);
                 let is_broken = problems
                     .iter()

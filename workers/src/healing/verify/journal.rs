@@ -7,7 +7,7 @@ use holdfast_metadata::recovery::journal::{CheckPace, FileStore, JournalCheck, c
 use holdfast_model::verification::{Depth, Finding, Invariant};
 use holdfast_types::DriveId;
 
-use super::judge::Severity;
+use super::blob_problems::Severity;
 use super::{Run, VerifyError};
 
 impl Run<'_> {

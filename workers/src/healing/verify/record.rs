@@ -8,7 +8,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{FragmentId, Region};
 use serde::{Deserialize, Serialize};
 
-use super::judge::{self, FragmentState, ObservedFragment};
+use super::blob_problems::{self, FragmentState, ObservedFragment};
 use super::{Depth, Invariant, Run};
 
 /// Broken items that a verification found in this region, and that rebuilding fragments does not fix.
@@ -93,7 +93,7 @@ pub(super) fn new_debts(
     observed: &[ObservedFragment],
     region: &Region,
 ) -> Vec<Debt> {
-    let Some((placement, _)) = judge::current(blob) else {
+    let Some((placement, _)) = blob_problems::current(blob) else {
         return Vec::new();
     };
     let generation = placement.generation;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_net::client::{Connector, DirectPool, QueuedConnector};
 use hyper_util::client::legacy::{Builder, Client};
 
-use crate::client::sent::OutgoingBody;
+use crate::client::request_body::OutgoingBody;
 
 pub(super) type Pool = Client<QueuedConnector, OutgoingBody>;
 

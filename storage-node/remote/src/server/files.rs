@@ -12,7 +12,7 @@ use http::request::Parts;
 use http::{Method, Response};
 use http_body_util::{BodyExt as _, Limited};
 
-use super::answer::ResponseBody;
+use super::response_body::ResponseBody;
 use crate::frame::checksum;
 use crate::message::{
     Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, is_manifest_name, verify_manifest,

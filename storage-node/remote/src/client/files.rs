@@ -13,7 +13,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use tokio::runtime::Handle;
 
-use super::sent::OutgoingBody;
+use super::request_body::OutgoingBody;
 use super::{RemoteStore, RequestError};
 use crate::frame::checksum;
 use crate::message::{
