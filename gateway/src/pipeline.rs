@@ -1,7 +1,9 @@
 //! Processes a request from its head to its response.
 //!
 //! IAM and website requests are passed to their services. An S3 request is routed here and run by
-//! `operation.rs`. Every response carries `x-amz-request-id` and `x-amz-id-2`.
+//! `operation.rs`. It is served from the region's own database server if its read mode allows that
+//! (`read_modes.rs`), and otherwise from the *leader*, the one that accepts writes. Every response
+//! carries `x-amz-request-id` and `x-amz-id-2`.
 
 mod cached;
 mod console;

@@ -1,4 +1,7 @@
 //! Protects the audit log's bucket from changes that the server makes without a client's request.
+//!
+//! Such a change is a *server copy*: a write by a replication rule, a link to another store or an
+//! import.
 
 use holdfast_identity::{CHANGE_AUDIT_LOG, is_change};
 use holdfast_metadata::identity::BucketContext;

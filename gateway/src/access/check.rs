@@ -1,4 +1,10 @@
-//! Evaluates the actions of an operation on one bucket or object.
+//! Evaluates the IAM actions that an operation needs on one bucket or object. A [`Need`] is one
+//! such action with the kind of resource that it applies to.
+//!
+//! Some decisions depend on the stored version's ACL or tags, which are not loaded yet when the
+//! request's head is checked. Such an action passes *provisionally*, and is checked again after the
+//! lookup. A *past state* is the bucket as of a snapshot or an earlier time. Decisions are recorded
+//! in the request's *trail*, which becomes its audit event.
 
 use std::cell::{Cell, OnceCell};
 
@@ -21,7 +27,7 @@ pub(super) struct Check<'a> {
     pub(super) request: &'a Request,
     /// `None` if only the caller's own policies apply.
     pub(super) bucket: Option<&'a BucketContext>,
-    /// The past state that is read.
+    /// The snapshot or time at which the bucket is read. `None` for its current state.
     point: Option<&'a Point>,
     pub(super) version_id: Option<&'a str>,
     pub(super) stored: Stored<'a>,
@@ -31,7 +37,7 @@ pub(super) struct Check<'a> {
     key: Option<&'a str>,
     /// The scope of the action that is being evaluated.
     pub(super) scope: Cell<Scope>,
-    /// Whether a condition needed the request's document before it was read.
+    /// Whether a condition needed the request's XML document before that was read.
     pub(super) lacked_document: Cell<bool>,
     /// Whether an action passed only provisionally, so that a later check must decide it.
     pub(super) is_provisional: Cell<bool>,

@@ -3,6 +3,10 @@
 //!
 //! A key exists only for operations that act on its header or parameter. Otherwise a client could
 //! satisfy a condition with a header that has no effect.
+//!
+//! [`Facts`] are the request's unvalidated headers and parameters. Its *document* is its XML body.
+//! A *staged write* belongs to an atomic group, and becomes visible only when that group is
+//! committed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

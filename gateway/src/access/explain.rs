@@ -1,4 +1,7 @@
 //! Explains whether a principal may perform an action, using the same checks as a real request.
+//!
+//! The admin API calls it for an administrator. A *past state* is a bucket as of a snapshot or an
+//! earlier time, which clients address by an alias of the bucket's name.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Outcome, Principal};

@@ -2,6 +2,8 @@
 //!
 //! They are not validated yet. A value that the operation's parser will reject may be interpreted
 //! in any way, because such a request never runs.
+//!
+//! The request's *document* is its XML body, which is read only after the head is authorized.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,9 @@
 //! Holds back the replication of keys to which the rule's author is now definitely denied access.
 //!
-//! A Deny that depends on a client's address or on the time stops no copy. It is only reported as a
-//! finding in the status.
+//! A *route* is the set of a bucket's replication rules for one destination bucket, and its
+//! *author* is the user, role or account that saved them. The replication task asks here before it
+//! sends a key. A Deny that depends on a client's address or on the time stops no copy. It is only
+//! reported in `holdfast admin status`.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Identity, arn};

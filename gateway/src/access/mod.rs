@@ -3,7 +3,7 @@
 //!
 //! Each check runs as soon as its inputs are known:
 //!
-//! 1. [`authorize`] uses only the request's head. Most refusals happen here.
+//! 1. [`authorize`] uses only the request line and headers (the *head*). Most refusals happen here.
 //! 2. [`authorize_parsed`] checks the source of a copy or rename, and conditions on the request's
 //!    document.
 //! 3. [`authorize_version`] or [`authorize_missing`] is called by the operation that looks up a
@@ -11,6 +11,9 @@
 //!
 //! A refusal tells the client the action and the resource. Its cause, which names the deciding
 //! statement, goes only to the log.
+//!
+//! A *past state* is a bucket as of a snapshot or an earlier time. A *released* limited key is one
+//! from `holdfast admin key create`, whose behavior dates from before IAM and is preserved.
 
 mod audit_log;
 mod check;

@@ -1,6 +1,8 @@
-//! The actions that each operation needs, and on which resource.
+//! The IAM actions that each operation needs, and on which resource.
 //!
 //! The match in [`rule`] is exhaustive, so a new operation does not compile until it has an action.
+//!
+//! A *past state* is a bucket as of a snapshot or an earlier time.
 
 use holdfast_s3::header;
 use holdfast_s3::op::OperationKind;

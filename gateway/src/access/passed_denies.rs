@@ -1,5 +1,12 @@
 //! Finds stored replication rules, notification rules and forks that may bypass a Deny statement,
-//! for the status report. Replication is held back only for keys that the rule's author is
+//! for `holdfast admin status`.
+//!
+//! A rule is authorized when it is saved, so a Deny that is added later does not stop it by itself.
+//! Its *author* is the user, role or account that saved it, and is unknown for rules from older
+//! releases. A *fork* is a writable clone of a *base* bucket. Forks from older releases did not
+//! inherit the base's Deny statements.
+//!
+//! This module only reports. `held_back` stops the replication of keys that the author is
 //! definitely denied.
 
 use std::net::IpAddr;

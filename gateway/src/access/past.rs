@@ -1,5 +1,7 @@
 //! Detects protections that an object's past states lack. A past state keeps the tags, encryption
 //! and ACL that it had, so a protection added later does not cover it.
+//!
+//! A *past state* is the bucket as of a snapshot or an earlier time.
 
 use holdfast_metadata::model::{Attributes, Bucket, Version};
 use holdfast_metadata::snapshots::{Point, loses_encryption};

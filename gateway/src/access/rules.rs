@@ -3,6 +3,9 @@
 //!
 //! A rule covers objects that don't exist yet, so their attributes and the time of their copies are
 //! unknown. A Deny that depends on these applies, and an Allow that depends on them does not.
+//!
+//! A rule's *author* is the user, role or account that saves it. A *route* is the set of a bucket's
+//! rules for one destination, which is in this store or at a *link* (another S3 service).
 
 use std::sync::Arc;
 

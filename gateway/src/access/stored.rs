@@ -1,5 +1,6 @@
 //! Authorizes writes that publish attributes chosen by an earlier request: a rename, the later
-//! requests of a multipart upload, and the commit of a group.
+//! requests of a multipart upload, and the commit of an atomic group, whose writes were *staged*
+//! (stored but not visible).
 
 use holdfast_identity::{Account, CannedAcl, ConditionValues, Grantee, ObjectAccess, Permission};
 use holdfast_metadata::identity::BucketContext;

@@ -1,4 +1,7 @@
 //! Collects the details of one request until they become an audit event.
+//!
+//! The [`AuditEntry`] belongs to the code that serves the request. All other code adds details
+//! through the [`Trail`], a shared handle in the request's extensions.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};

@@ -2,6 +2,9 @@
 //! it succeeds.
 //!
 //! A batch whose write failed may still have arrived, so an event can be written twice.
+//!
+//! A *strict* log refuses requests while the target fails, and delays each response until its event
+//! is durable. A best-effort log drops events when the queue is full.
 
 use std::collections::VecDeque;
 use std::pin::pin;

@@ -2,8 +2,8 @@
 //! ids.
 //!
 //! The protocol types are parsed and bounded, while the metadata types are plain values. Every
-//! stored value was produced by this module. A value that does not parse therefore means a corrupt
-//! row, and always results in `InternalError`.
+//! stored value was produced by this module. A stored value that does not parse therefore means a
+//! corrupt row, and always results in `InternalError`.
 
 use std::collections::BTreeMap;
 

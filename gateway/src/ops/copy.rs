@@ -1,4 +1,5 @@
-//! CopyObject: creates a version that shares the source's blobs.
+//! CopyObject: creates a version that shares the source's *blobs*, the immutable byte sequences on
+//! the drives.
 //!
 //! No data is copied if the copy has the same encryption as its source, needs no more redundancy,
 //! and neither bucket is confined to regions. The copy then references the same blobs, in their

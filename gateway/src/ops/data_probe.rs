@@ -1,8 +1,8 @@
 //! Writes a small blob under the default policy, reads it back and deletes it.
 //!
 //! The blob is never recorded in the metadata, so it appears in no listing, quota, event or
-//! journal. If the process crashes before the deletion, the inventory finds the fragments like
-//! those of any interrupted write.
+//! journal. If the process crashes before the deletion, the *inventory*, a daily comparison of the
+//! drives with the metadata, finds the fragments like those of any interrupted write.
 
 use std::sync::Arc;
 use std::time::Duration;

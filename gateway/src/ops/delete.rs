@@ -1,7 +1,8 @@
 //! DeleteObject and DeleteObjects.
 //!
-//! Only the metadata changes. The data stays on the drives for the grace period, and then the sweep
-//! deletes it. The deletes of one request run concurrently, so that they share a few transactions.
+//! Only the metadata changes. The data stays on the drives for the grace period, and then the
+//! garbage collector (the *sweep*) deletes it. The deletes of one request run concurrently, so that
+//! they share a few transactions.
 
 use futures::FutureExt;
 use futures::future::join_all;

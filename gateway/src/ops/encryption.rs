@@ -4,6 +4,9 @@
 //! else from the bucket's default. A version records the kind of encryption, and each blob stores
 //! its own wrapped data key. Copies with unchanged encryption can therefore share blobs and their
 //! keys, and a new master key changes no version.
+//!
+//! A *blob* is the stored body of one PUT or part. Its *seal* is its wrapped data key and the id of
+//! the master key that wraps it.
 
 pub(crate) mod kms;
 

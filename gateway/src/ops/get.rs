@@ -1,9 +1,11 @@
-//! GetObject: reads a version, or a range of it, from its blobs.
+//! GetObject: reads a version, or a range of it.
 //!
-//! The slices that the range needs are looked up before the response begins: the first together
-//! with the version, and the rest while the first block is being read. The read then keeps this map
-//! of slices (large maps are shared, see `maps.rs`). A concurrent overwrite or delete therefore
-//! does not interrupt it, and the sweep spares its version.
+//! A version's data is a list of *slices*. Each is a range of a *blob*, an immutable byte sequence
+//! that is erasure-coded or replicated over the drives that its *placement* names. The slices that
+//! the range needs are looked up before the response begins: the first together with the version,
+//! and the rest while the first block is being read. The read then keeps this map of slices (large
+//! maps are shared, see `maps.rs`). A concurrent overwrite or delete therefore does not interrupt
+//! it, and garbage collection spares the version while the read is registered.
 //!
 //! The first bytes are read before the response head is sent, so an early failure becomes an S3
 //! error. A later failure closes the connection. A truncated read always ends in an error, and so
@@ -255,7 +257,7 @@ pub(super) struct Start {
     reader: Reader,
     /// The slice that contains the first byte, if known.
     first: Option<LocatedSlice>,
-    /// Set if the read counts towards a copy on demand.
+    /// Set if the read is counted, so that often-read remote data is copied to this region.
     counted: Option<CountedDownload>,
 }
 

@@ -1,5 +1,9 @@
-//! Creates, reads, commits and aborts atomic groups. A group's writes use the normal write path,
-//! but are staged instead of published.
+//! Creates, reads, commits and aborts *atomic groups*: sets of writes to one bucket that become
+//! visible together.
+//!
+//! A group's writes use the normal write path, but are *staged* (stored without being visible)
+//! instead of published. The commit first waits until the other regions that the commit mode
+//! requires have their data.
 
 use std::collections::HashMap;
 

@@ -25,7 +25,8 @@ pub(super) struct Handler {
     pub(super) request: Arc<Request>,
     /// The origin of writes, for the change log. Empty for reads.
     pub(super) origin: Origin,
-    /// The commit mode that the request requires in addition to the storage policy's.
+    /// Which other regions the request requires to have a write before it is acknowledged, in
+    /// addition to the storage policy's requirement.
     pub(super) commit: CommitMode,
     pub(super) mode: WriteMode,
 }
@@ -37,7 +38,8 @@ pub(super) enum WriteMode {
     Direct,
     /// Staged in this atomic group.
     Staged(Uuid),
-    /// Published by an import or a link, with the identity that the version has in another store.
+    /// Published by an import or by replication, with the version id, time and ETag that the
+    /// version has in another store.
     Foreign(Arc<Foreign>),
 }
 
@@ -90,8 +92,8 @@ impl Handler {
         handler
     }
 
-    /// Stops further commits once `left` is cancelled. Once the request has stalled, also keeps it
-    /// from overwriting a later write.
+    /// Stops further commits once `disconnected` is cancelled. Once the request has stalled, also
+    /// keeps it from overwriting a later write.
     pub(super) fn abandon_when(&mut self, left: CancellationToken) {
         self.gateway.metadata =
             self.metadata

@@ -1,5 +1,9 @@
-//! The gateway's part of an import: decides which requests need the source, and defines the trait
-//! for accessing it.
+//! The gateway's part of an *import*, which copies a bucket from another S3 service (the *source*)
+//! while clients already use it here.
+//!
+//! Reads of objects that are not copied yet go to the source. Before a write changes a key, the
+//! versions that it depends on are *copied up*, that is, imported at once. This module decides what
+//! each request needs. The `links` crate implements [`ImportSource`].
 
 mod moves;
 pub(crate) mod overlay;

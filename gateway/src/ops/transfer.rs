@@ -1,5 +1,8 @@
 //! The gateway's interface for imports and links: requests on behalf of a bucket's owner, and
 //! conversions between stored values and S3 types.
+//!
+//! An *import* copies a bucket from another S3 service, and a *link* is such a service, to which
+//! buckets can also be replicated. Both are implemented in the `links` crate.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,13 +1,15 @@
 //! Writes a request body to the drives, then commits its metadata.
 //!
-//! The body goes to every region that must have it before the response. If the commit mode can't be
-//! met, the write fails with a 503 that names the region. It never falls back to a weaker mode.
+//! The body becomes a *blob*, which is stored as one *fragment* on each of several drives. The
+//! *commit mode* says which regions must have it before the response. If that can't be met, the
+//! write fails with a 503 that names the region. It never falls back to a weaker mode.
 //!
 //! A body that fails validation is never stored. If a body is stored but its commit is rejected,
 //! its blob id is first *condemned*: recorded in the table that publishing inserts into, so that
 //! the blob can never be published. Only then are its fragments deleted. If the outcome of a commit
-//! is unknown, nothing is deleted. The inventory finds fragments that a crash leaves behind, and
-//! those on drives that were not in the receipt.
+//! is unknown, nothing is deleted. The *inventory*, a daily comparison of the drives with the
+//! metadata, finds the fragments that a crash leaves behind and those that the write did not
+//! report.
 
 pub(crate) mod plan;
 pub(crate) mod quota;
@@ -56,8 +58,8 @@ pub(super) struct Unpublished {
 }
 
 impl Unpublished {
-    /// Collects all fragments that a write may have left: those in its placement, late ones, and
-    /// those whose drive failed at the end.
+    /// Collects all fragments that a write may have left: those that it completed, those that slow
+    /// drives were still writing (its debts), and those whose drive failed at the end (its strays).
     pub(super) fn of(receipt: &Receipt) -> Self {
         let location = BlobLocation {
             blob: receipt.blob,

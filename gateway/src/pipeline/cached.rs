@@ -1,10 +1,13 @@
-//! Runs the most frequent operations on a cached request context, which saves a round trip to
-//! PostgreSQL.
+//! Runs the most frequent operations on a cached *request context* (the caller's identity and the
+//! bucket's settings), which saves a round trip to PostgreSQL.
 //!
 //! The metadata handle validates the context with the operation's first statement. If a response is
 //! ready without that check, this module validates the context before sending it. A request with a
 //! stale context is run again on a fresh one. Operations that [`Caching::of`] does not list always
 //! load a fresh context. See `docs/internals/adr/0016-cached-request-contexts.md`.
+//!
+//! Requests are also refused here during a *hold*, a period in which the database may lack
+//! acknowledged data, for example after a failover.
 
 use std::sync::Arc;
 
@@ -129,8 +132,8 @@ async fn check_hold(
 }
 
 impl Pipeline {
-    /// Runs [`Pipeline::answer`] against the leader, on a cached context if the operation allows
-    /// it.
+    /// Runs [`Pipeline::run_operation`] against the leader, on a cached context if the operation
+    /// allows it.
     pub(super) async fn answer_from_leader(
         &self,
         head: &Parts,

@@ -1,4 +1,5 @@
-//! Charges a request's document, its parsed form and its response to the memory budget.
+//! Charges a request's *document* (its XML or JSON body), its parsed form and its response to the
+//! memory budget.
 //!
 //! The memory is reserved before the document is read or a page is listed, and released when the
 //! response has been sent. Small requests reserve nothing, because the limit on concurrent requests

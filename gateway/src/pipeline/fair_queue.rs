@@ -5,6 +5,8 @@
 //! may submit only a little work to them at a time. No caller waits for another's permits. A
 //! request that waits for its client, a disk or a distant region soon releases its permit, so the
 //! limits don't cap the number of such requests.
+//!
+//! A *caller* is an access key, or the address of an anonymous client.
 
 use std::num::NonZero;
 use std::pin::Pin;

@@ -1,4 +1,5 @@
-//! Runs one S3 operation: load the context, authenticate, authorize, parse, dispatch.
+//! Runs one S3 operation: load the caller and the bucket (the *context*), authenticate, authorize,
+//! parse, dispatch.
 //!
 //! Permissions are checked before header values are validated and before the body is read, so a
 //! denied client gets no `100 Continue`. A denied request is not charged to any rate limit. If

@@ -4,6 +4,10 @@
 //! The choice is made before authentication, because a local read also loads the access key from
 //! the local server. A local read runs through a copy of the pipeline whose store queries only that
 //! server.
+//!
+//! The *leader* is the server that accepts writes, and the local one may lag behind it. The *read
+//! mode* says how stale a read may be. In a *session*, the client passes a token from one request
+//! to the next, so that it never sees an older state than before.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! CreatePin, ListPins and DeletePin.
+//!
+//! A *pin* keeps a copy of the objects under a prefix in one region, for fast reads there, until it
+//! expires or is deleted.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! Put, Get and DeleteBucketReplication: rules that send a bucket's bytes to more regions, or its objects to other buckets.
+//!
+//! The rules for one destination bucket form a *route*. That bucket is in this store or at a
+//! *link*, another S3 service that the operator has registered. A route's *author* is the user,
+//! role or account that saved it.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! Decides whether a copy or a rename may reuse stored blobs. They must have the redundancy that a
 //! PUT would give them.
+//!
+//! A blob is *weak* if it has less redundancy than the storage policy requires for the new key. A
+//! copy then rewrites the data. A rename instead asks a background task to re-encode the blob, and
+//! waits.
 
 use std::ops::Range;
 use std::time::Duration;

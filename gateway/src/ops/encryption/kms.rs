@@ -1,5 +1,8 @@
 //! SSE-KMS: selects an object's KMS key, authorizes its use, and fetches the object key from the
 //! key service.
+//!
+//! The *object key* is stored with the version, wrapped by the KMS key. It in turn wraps the keys
+//! that encrypt the data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

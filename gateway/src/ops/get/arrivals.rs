@@ -1,6 +1,8 @@
-//! Finds the copies that arrive in this region while a read fetches their blobs from another.
+//! Lets a long download switch to this region's copy of its data, if replication delivers one while
+//! the download is reading from another region.
 //!
-//! The lookups run in the background, so a slow or failed database never stalls a download.
+//! The download periodically looks up its remaining *slices* (ranges of stored blobs) again. The
+//! lookups run in the background, so a slow or failed database never stalls it.
 
 use std::ops::Range;
 use std::time::Duration;

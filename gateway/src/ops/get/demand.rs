@@ -1,4 +1,5 @@
-//! Counts reads for copies on demand (`holdfast_metadata::regions::demand`).
+//! Counts reads per blob, so that data which is often read from another region is copied to this
+//! one (a *copy on demand*, see `holdfast_metadata::regions::demand`).
 //!
 //! A read only updates a bounded table in memory. One task sends the table to the metadata once per
 //! interval, and runs only while there are reads to send. The counts are hints: a full table or a

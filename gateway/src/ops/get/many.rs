@@ -1,12 +1,15 @@
-//! GetObjects: returns many objects in request order, with few queries and few calls to drives.
+//! GetObjects, Holdfast's batch read: returns many objects in request order, with few queries and
+//! few calls to drives.
 //!
-//! Keys are looked up one window at a time, with one statement per window. Small objects are then
-//! read together, with one call per drive. Nothing is read ahead of the current window.
+//! Keys are looked up one *window* (a bounded run of the listed keys) at a time, with one statement
+//! per window. Small objects are then read together, with one call per drive. Nothing is read ahead
+//! of the current window.
 //!
 //! An ordinary GetObject reads all other objects: those that are large, in other regions or
 //! encrypted with SSE-KMS, and small objects whose first read failed. This module therefore needs
 //! no retries of its own. A stale row is harmless, because blob ids are never reused and GetObject
-//! looks the key up again. In a past state or a fork, GetObject reads every object.
+//! looks the key up again. In a snapshot or a fork (a writable clone of a bucket), GetObject reads
+//! every object.
 
 mod memory;
 mod small;

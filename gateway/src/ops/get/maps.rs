@@ -1,5 +1,5 @@
-//! Slice maps of large versions, which give the location of each slice. All readers of a version
-//! share one map.
+//! Shares the slice maps of large versions between their readers. A *slice* is a range of a stored
+//! blob, and a version's *map* lists its slices with the drives that hold them.
 //!
 //! A map may be stale, like the slices of any long read. A reader that finds a blob moved looks it
 //! up again. While a reader holds the map, it survives both the deletion of its version and a

@@ -1,5 +1,5 @@
-//! The slices that a read has not reached yet. The next few are announced to `erasure`, which
-//! prefetches them.
+//! The *slices* (ranges of stored blobs) that a download has not reached yet. The next few are
+//! *announced* to the `erasure` crate, which prefetches them from the nearest region that has them.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,4 +1,7 @@
 //! Resolves the version and the bytes that a read refers to: lookups, conditions, ranges and parts.
+//!
+//! A version's data is a list of *slices*, each a range of a stored blob. A lookup can return the
+//! first slice too, which saves a query for most reads.
 
 use std::ops::Range;
 

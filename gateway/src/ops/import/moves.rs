@@ -1,4 +1,5 @@
-//! A guard for copies and renames in a bucket that has an import or a mirror.
+//! Guards copies and renames in a bucket that is imported from another S3 service (the *source*),
+//! or that has a *mirror*, which sends its changes back there.
 //!
 //! A client that moves an object deletes its old key next. The mirror then deletes that key at the
 //! source, and the import no longer compares it. The data must therefore be readable locally under

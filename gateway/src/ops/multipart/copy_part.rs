@@ -1,11 +1,12 @@
 //! UploadPartCopy: creates a part from the data of another object.
 //!
 //! No data is rewritten if the part has the same encryption as its source, needs no more
-//! redundancy, and neither bucket is confined to regions. The part then references ranges of the
-//! source's slices, unless those are many and short. As on AWS, the part's ETag is the MD5 of its
-//! bytes, and its checksum uses the upload's algorithm, so the data is still read to compute both.
-//! That read is skipped if the range is a whole object or one of its parts, and already has an MD5
-//! and the required checksum. The metadata command checks that the source still exists.
+//! redundancy, and neither bucket is confined to regions. The part then references the source's
+//! *slices* (ranges of stored blobs), unless those are many and short. As on AWS, the part's ETag
+//! is the MD5 of its bytes, and its checksum uses the upload's algorithm, so the data is still read
+//! to compute both. That read is skipped if the range is a whole object or one of its parts, and
+//! already has an MD5 and the required checksum. The metadata command checks that the source still
+//! exists.
 //!
 //! An encrypted source switches an unencrypted upload to SSE-S3, which then applies to all its
 //! parts.

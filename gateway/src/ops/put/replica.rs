@@ -3,6 +3,10 @@
 //!
 //! The value is `VERSION_ID LAST_MODIFIED_MS ORIGIN ETAG`, without the ETag for a delete marker.
 //! The header's name begins with `x-amz-` so that it has to be signed.
+//!
+//! A replication rule in this or another Holdfast store sends the header, so that the replica keeps
+//! the version id, time and ETag. A *route* is the set of a bucket's rules for one destination
+//! bucket.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! PutObject with a body of unknown length, in buckets that allow it.
 //!
-//! A blob's layout depends on its length. A short body is therefore buffered and written normally.
-//! A longer one becomes a multipart upload, which is aborted if the stream is interrupted. One part
-//! is in memory at a time.
+//! How data is erasure-coded depends on its length. A short body is therefore buffered and written
+//! normally. A longer one becomes a multipart upload, which is aborted if the stream is
+//! interrupted. One part is in memory at a time.
 
 use std::sync::Arc;
 use std::time::Duration;

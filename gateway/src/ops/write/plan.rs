@@ -1,9 +1,9 @@
 //! The plan of a write: how its data is stored, and which regions must have it before the response.
 //!
-//! A storage class chooses the layout, and may add regions or a stronger commit mode to those of
-//! the bucket's policy. The request may strengthen the commit mode too. An operator may let a
-//! bucket continue without a region that is down, but that never weakens the request's own
-//! requirement.
+//! That second part is the *commit mode*. A storage class chooses the erasure layout, and may add
+//! regions or a stronger commit mode to those of the bucket's policy. The request may strengthen
+//! the commit mode too. An operator may let a bucket continue without a region that is down, but
+//! that never weakens the request's own requirement.
 
 use std::ops::RangeInclusive;
 
@@ -166,8 +166,8 @@ impl WritePlan {
         (others, least)
     }
 
-    /// Like `awaited`, for data that is already stored in some region, so `here` counts too.
-    /// Returns `None` if there is nothing to wait for.
+    /// Like `awaited_regions`, for data that is already stored in some region, so `here` counts
+    /// too. Returns `None` if there is nothing to wait for.
     pub(crate) fn promise(&self, bytes: StoredBytes, here: &Region) -> Option<CommitRequirement> {
         let mut regions: Vec<Region> = self.regions().collect();
         let least = match self.commit {
@@ -175,7 +175,8 @@ impl WritePlan {
             CommitMode::SemiSync(others) => (usize::from(others) + 1).min(regions.len()),
             CommitMode::Sync => regions.len(),
         };
-        // A region outside `promised` counts only if the commit mode allows a choice of regions.
+        // A region outside `commit_regions` counts only if the commit mode allows a choice of
+        // regions.
         let has_choice =
             matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < least);
         if has_choice && !regions.contains(here) {

@@ -1,7 +1,8 @@
 //! Waits until the other regions have the stored bytes that a copy, an upload or a group publishes.
 //!
-//! If the commit mode can't be met, the write fails with a 503 that names the region, and nothing
-//! becomes visible. It never falls back to a weaker mode.
+//! The *commit mode* says which regions must have a write before it is acknowledged. Missing copies
+//! are queued for the replication task. If they don't arrive in time, the write fails with a 503
+//! that names the region, and nothing becomes visible. It never falls back to a weaker mode.
 
 use std::time::Duration;
 

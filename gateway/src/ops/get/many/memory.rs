@@ -2,6 +2,8 @@
 //!
 //! This budget is separate from that of reads, because slow clients hold it for a long time and
 //! must not starve downloads.
+//!
+//! A request processes its keys in *windows*, and holds one window's objects in memory at a time.
 
 use std::sync::Arc;
 

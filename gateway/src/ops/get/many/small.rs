@@ -1,4 +1,5 @@
-//! Small objects of GetObjects: their blobs are read together, then decrypted and verified as GetObject does.
+//! Small objects of GetObjects: their stored bytes (*blobs*) are read together, then decrypted and
+//! verified as GetObject does.
 
 use std::ops::Range;
 use std::sync::Arc;

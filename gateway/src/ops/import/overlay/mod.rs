@@ -1,5 +1,6 @@
-//! Overlays: buckets that show objects for which they have no rows. These are forks, imports and
-//! past states.
+//! Overlays: buckets that show objects for which they have no rows. These are forks (writable
+//! clones of a bucket), buckets that are being imported from another S3 service, and past states (a
+//! bucket as of a snapshot or an earlier time).
 //!
 //! If the bucket has its own rows for a key, they take precedence. Otherwise the key is resolved in
 //! its [`Base`]. The `read` module does lookups and listings, and `write` copies an object from the

@@ -1,4 +1,5 @@
-//! Lookups and listings that merge a bucket with its base.
+//! Lookups and listings that merge a bucket with its *base*: the snapshot that a fork or a past
+//! state shows, or the S3 service from which the bucket is being imported.
 //!
 //! The futures that read a base are boxed, so that they don't enlarge those of ordinary requests.
 

@@ -1,4 +1,5 @@
-//! Copies an inherited object into a fork or an importing bucket before a write changes its key.
+//! Copies an object from a bucket's *base* before a write changes its key. The base of a fork (a
+//! writable clone) is a snapshot, and that of an importing bucket is another S3 service.
 //!
 //! Commands see only a bucket's own rows. Without the copy, a deleted object would stay visible and
 //! a condition would miss it. `service.rs` calls [`Handler::inherit`] before every write, so a new
