@@ -178,7 +178,7 @@ impl Metrics {
             metrics: self.clone(),
             operation,
             began: Instant::now(),
-            answered: false,
+            has_response: false,
         }
     }
 
@@ -326,30 +326,30 @@ pub struct RequestTimer {
     metrics: Metrics,
     operation: &'static str,
     began: Instant,
-    answered: bool,
+    has_response: bool,
 }
 
 impl RequestTimer {
     /// Records a response with this status. Returns the time since the request began.
     pub fn finish(mut self, status: u16) -> Duration {
-        self.answered = true;
-        let took = self.began.elapsed();
+        self.has_response = true;
+        let elapsed = self.began.elapsed();
         self.metrics
             .seconds
             .with_label_values(&[self.operation])
-            .observe(took.as_secs_f64());
+            .observe(elapsed.as_secs_f64());
         self.metrics
             .requests
             .with_label_values(&[self.operation, &status.to_string()])
             .inc();
-        took
+        elapsed
     }
 }
 
 impl Drop for RequestTimer {
     fn drop(&mut self) {
         self.metrics.in_flight.dec();
-        if !self.answered {
+        if !self.has_response {
             self.metrics
                 .requests
                 .with_label_values(&[self.operation, "cancelled"])

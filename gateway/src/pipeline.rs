@@ -51,7 +51,7 @@ use percent_encoding::percent_decode;
 use tracing::Span;
 
 use self::cached::CopyBudget;
-use self::fair_queue::Turns;
+use self::fair_queue::FairQueue;
 use self::read_modes::ReadPlan;
 use self::streamed::Arrivals;
 use crate::audit::{AuditLog, AuditService, AuditUnavailable, Trail};
@@ -96,7 +96,7 @@ pub struct Pipeline {
     local_store: Option<Arc<dyn LocalStore>>,
     copy_budget: CopyBudget,
     documents: Budget,
-    turns: Arc<Turns>,
+    fair_queue: Arc<FairQueue>,
     arrivals: Arc<Arrivals>,
     iam: Option<IamApi>,
     /// Set if the listener is compatible with MinIO.
@@ -125,7 +125,7 @@ impl Pipeline {
             local_store: None,
             copy_budget: CopyBudget::default(),
             documents: Budget::with_limit_per_sharer(1 << 40, 1 << 40),
-            turns: Arc::default(),
+            fair_queue: Arc::default(),
             arrivals: Arc::default(),
             iam: None,
             minio: None,
@@ -204,7 +204,7 @@ impl Pipeline {
         if head.method == Method::OPTIONS && head.headers.contains_key(PROBE_HEADER) {
             let mut response = response::bare(StatusCode::NO_CONTENT);
             response.extensions_mut().insert(Routine);
-            self.identify(&mut response, &id.to_string());
+            self.add_id_headers(&mut response, &id.to_string());
             return response;
         }
         let body = timing::start_timer(&mut head, body);
@@ -231,7 +231,7 @@ impl Pipeline {
         let is_head = head.method == Method::HEAD;
         let mut response = response::error(&error, is_head, head.uri.path(), id, &self.host_id);
         response.extensions_mut().insert(AbortReason::Unavailable);
-        self.identify(&mut response, id);
+        self.add_id_headers(&mut response, id);
         response
     }
 
@@ -243,7 +243,7 @@ impl Pipeline {
         trail: &Trail,
     ) -> Response<ResponseBody> {
         if let Some(mut response) = self.website(head, id).await {
-            self.identify(&mut response, id);
+            self.add_id_headers(&mut response, id);
             return response;
         }
         if let Some(iam) = self.iam.as_ref().filter(|_| is_iam_request(head)) {
@@ -270,33 +270,33 @@ impl Pipeline {
         let target = Target::of(head, &addressing).ok();
         let bucket = target.as_ref().and_then(Target::bucket);
         // The fields of the server's span become the request's log line.
-        let line = Span::current();
-        line.record("operation", operation);
+        let span = Span::current();
+        span.record("operation", operation);
         if let Some(bucket) = bucket {
-            line.record("bucket", bucket.as_str());
+            span.record("bucket", bucket.as_str());
         }
         trail.operation(AuditService::S3, operation);
         if let (true, Ok(route)) = (trail.is_recording(), &route) {
-            note_target(trail, head, route);
+            audit_target(trail, head, route);
         }
         let outcomes = &self.metrics.outcomes;
         let (watch, mut body) = outcomes.watch(head, route.as_ref().ok().map(|it| it.kind), body);
-        let answer = match plan.answer_locally(head, &addressing, &mut body, id).await {
-            Some(answer) => answer,
+        let result = match plan.run_locally(head, &addressing, &mut body, id).await {
+            Some(result) => result,
             None => {
-                self.answer_from_leader(head, &addressing, route, body, id, &mut plan)
+                self.run_on_leader(head, &addressing, route, body, id, &mut plan)
                     .await
             }
         };
         watch.finish();
-        outcomes.record(head, operation, answer.as_ref().err());
-        let mut response = answer.unwrap_or_else(|error| {
+        outcomes.record(head, operation, result.as_ref().err());
+        let mut response = result.unwrap_or_else(|error| {
             let error = minio::with_hint(head, error);
-            line.record("code", error.code().as_str());
+            span.record("code", error.code().as_str());
             if let (ErrorCode::AccessDenied, Some(reason)) = (error.code(), error.cause()) {
-                line.record("reason", tracing::field::display(reason));
+                span.record("reason", tracing::field::display(reason));
             }
-            note_error(trail, head, &addressing, &error);
+            audit_error(trail, head, &addressing, &error);
             self.metrics.refused(operation, error.code().as_str());
             log(&error);
             if let Some(page) = self.console_hint(head, target.as_ref()) {
@@ -323,11 +323,11 @@ impl Pipeline {
             // HTTP/2 connections are shared, and the `Connection` header is a protocol error.
             response.headers_mut().remove(CONNECTION);
         }
-        self.identify(&mut response, id);
+        self.add_id_headers(&mut response, id);
         if !is_preflight {
             let pipeline = plan.local_pipeline().unwrap_or(self);
             pipeline
-                .let_page_read(head, &addressing, plan.bucket.as_deref(), &mut response)
+                .add_cors_headers(head, &addressing, plan.bucket.as_deref(), &mut response)
                 .await;
         }
         timer.finish(response.status().as_u16());
@@ -348,8 +348,8 @@ impl Pipeline {
             let by_host = self.addressing.with_localhost();
             let plan = self.plan(head, &by_host).await;
             let service = &plan.local_pipeline().unwrap_or(self).service;
-            let names_none = head.uri.path().len() <= 1 && head.method != Method::GET;
-            if names_none || service.has_bucket(&bucket).await? {
+            let path_has_no_bucket = head.uri.path().len() <= 1 && head.method != Method::GET;
+            if path_has_no_bucket || service.has_bucket(&bucket).await? {
                 return Ok((Cow::Owned(by_host), plan));
             }
         }
@@ -394,7 +394,7 @@ impl Pipeline {
 
     /// Adds the CORS headers that let the calling script read the response, including an error
     /// response.
-    async fn let_page_read(
+    async fn add_cors_headers(
         &self,
         head: &Parts,
         addressing: &Addressing,
@@ -427,7 +427,7 @@ impl Pipeline {
         }
     }
 
-    fn identify(&self, response: &mut Response<ResponseBody>, id: &str) {
+    fn add_id_headers(&self, response: &mut Response<ResponseBody>, id: &str) {
         for (name, text) in [(header::REQUEST_ID, id), (header::HOST_ID, &self.host_id)] {
             if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
                 response.headers_mut().insert(name, value);
@@ -478,7 +478,7 @@ impl HttpService for Pipeline {
         let error = S3Error::message(code, refusal.to_string());
         let id = id.to_string();
         let mut response = response::error(&error, false, "/", &id, &self.host_id);
-        self.identify(&mut response, &id);
+        self.add_id_headers(&mut response, &id);
         response
     }
 
@@ -493,14 +493,14 @@ const PREFLIGHT: &str = "Preflight";
 const UNROUTED: &str = "Unrouted";
 
 /// Charges the response body to the request's rate limits, if it has any.
-fn metered(answer: Response<ResponseBody>, meters: Meters) -> Response<ResponseBody> {
+fn metered(result: Response<ResponseBody>, meters: Meters) -> Response<ResponseBody> {
     if meters.is_none() {
-        return answer;
+        return result;
     }
-    answer.map(|body| Metered::new(body, meters).boxed_unsync())
+    result.map(|body| Metered::new(body, meters).boxed_unsync())
 }
 
-fn note_target(trail: &Trail, head: &Parts, route: &Route) {
+fn audit_target(trail: &Trail, head: &Parts, route: &Route) {
     if head.method == Method::PUT
         && let Some(source) =
             (head.headers.get(header::COPY_SOURCE)).or(head.headers.get(header::RENAME_SOURCE))
@@ -552,7 +552,7 @@ fn note_target(trail: &Trail, head: &Parts, route: &Route) {
     }
 }
 
-fn note_error(trail: &Trail, head: &Parts, addressing: &Addressing, error: &S3Error) {
+fn audit_error(trail: &Trail, head: &Parts, addressing: &Addressing, error: &S3Error) {
     let code = error.code();
     trail.error(code.as_str());
     let is_about_token = matches!(code, ErrorCode::InvalidToken | ErrorCode::ExpiredToken);
@@ -564,7 +564,7 @@ fn note_error(trail: &Trail, head: &Parts, addressing: &Addressing, error: &S3Er
         trail.claimed_key(access_key);
     }
     if let (false, Ok(route)) = (trail.is_recording(), Route::of(head, addressing)) {
-        note_target(trail, head, &route);
+        audit_target(trail, head, &route);
     }
     if is_refusal {
         // Error messages about a form repeat its fields, which include the signature and the token.
@@ -591,10 +591,10 @@ fn log(error: &S3Error) {
         _ if error.abort_reason().is_some()
             || (error.status().is_server_error() && cause.is_some()) =>
         {
-            let line = Span::current();
+            let span = Span::current();
             match cause {
-                Some(cause) => line.record("cause", cause),
-                None => line.record("cause", message),
+                Some(cause) => span.record("cause", cause),
+                None => span.record("cause", message),
             };
         }
         _ => tracing::debug!(code, message, cause, "request refused"),

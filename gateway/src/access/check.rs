@@ -66,10 +66,10 @@ pub(super) fn refusal(message: String, reason: String) -> S3Error {
 /// Builds the 403 for a decision. If a proxy hides the client address that a policy tests, the
 /// message says so.
 pub(super) fn denial(request: &Request, decision: &Decision<'_>) -> S3Error {
-    let noted = |text| decision.with_address_note(text, request.facts.unknown_client);
+    let with_note = |text| decision.with_address_note(text, request.facts.unknown_client);
     refusal(
-        noted(decision.client_message()),
-        noted(decision.to_string()),
+        with_note(decision.client_message()),
+        with_note(decision.to_string()),
     )
 }
 
@@ -145,8 +145,8 @@ impl<'a> Check<'a> {
 
     /// Requires all actions of an operation.
     pub(super) fn operation(&self, kind: OperationKind) -> Result<(), S3Error> {
-        let mut all = needs::all(kind, self.version_id, &self.request.facts);
-        all.try_for_each(|need| match need.scope {
+        let mut needs_of_operation = needs::all(kind, self.version_id, &self.request.facts);
+        needs_of_operation.try_for_each(|need| match need.scope {
             Scope::EachKey => self.require_any_key(need),
             _ => self.require(need),
         })
@@ -157,7 +157,7 @@ impl<'a> Check<'a> {
     pub(super) fn require(&self, need: Need) -> Result<(), S3Error> {
         self.require_on(need, &self.resource)?;
         match self.point {
-            Some(_) => self.require_on(need.of_history(), &self.resource),
+            Some(_) => self.require_on(need.on_past_state(), &self.resource),
             None => Ok(()),
         }
     }
@@ -168,7 +168,7 @@ impl<'a> Check<'a> {
             self.decide(need, &self.resource, |it| self.passes(it.outcome))
                 && self.guard(need.action, need.scope).is_none()
         };
-        allows(need) && (self.point.is_none() || allows(need.of_history()))
+        allows(need) && (self.point.is_none() || allows(need.on_past_state()))
     }
 
     fn require_on(&self, need: Need, resource: &str) -> Result<(), S3Error> {
@@ -251,10 +251,11 @@ impl<'a> Check<'a> {
             Stored::Version(version) => version.attributes.access.as_ref(),
             Stored::Unread | Stored::Missing => None,
         };
-        let is_known = need.scope != Scope::Version || !matches!(self.stored, Stored::Unread);
+        let is_access_known =
+            need.scope != Scope::Version || !matches!(self.stored, Stored::Unread);
         let private = self
             .bucket
-            .filter(|bucket| is_known && stored.is_none() && uses_acls(bucket))
+            .filter(|bucket| is_access_known && stored.is_none() && uses_acls(bucket))
             .map(|bucket| ObjectAccess::private(bucket.access.owner.clone()));
         let query = Query {
             principal: &self.request.principal,
@@ -278,7 +279,7 @@ impl<'a> Check<'a> {
             .resource
             .strip_prefix(arn::S3_PREFIX)
             .unwrap_or_default();
-        let has_a_chance = match (caller.and_then(Identity::released_limit), self.bucket) {
+        let may_be_allowed = match (caller.and_then(Identity::released_limit), self.bucket) {
             (Some(limit), _) => limit.allows_some_objects(need.action, name),
             (None, Some(bucket)) => {
                 let has_rights = caller.is_some_and(|it| it.is_root() || !it.policies.is_empty());
@@ -288,7 +289,7 @@ impl<'a> Check<'a> {
             }
             (None, None) => false,
         };
-        if has_a_chance {
+        if may_be_allowed {
             self.is_provisional.set(true);
             return Ok(());
         }

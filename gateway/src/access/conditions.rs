@@ -30,7 +30,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Conditions for Check<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
-        match self.as_written(key) {
+        match self.raw_value(key) {
             Lookup::One(id) if key == "s3:x-amz-server-side-encryption-aws-kms-key-id" => {
                 match KmsKeyName::of_id(&id).zip(self.facts().region.as_ref()) {
                     Some((name, region)) => Lookup::KmsKey {
@@ -48,7 +48,7 @@ impl Conditions for Check<'_> {
 }
 
 impl Check<'_> {
-    fn as_written(&self, key: &str) -> Lookup<'_> {
+    fn raw_value(&self, key: &str) -> Lookup<'_> {
         if let (Some(prefix), "s3:prefix") = (self.prefix, key) {
             return Some(prefix).into();
         }
@@ -62,13 +62,13 @@ impl Check<'_> {
         if let Some(tag) = self.bucket.and_then(|it| Lookup::bucket_tag(&it.tags, key)) {
             return tag;
         }
-        if let Some(value) = self.of_staged_write(key) {
+        if let Some(value) = self.staged_write_key(key) {
             return value;
         }
         if is_about_new_object(key) {
-            return self.of_new_object(key);
+            return self.new_object_key(key);
         }
-        self.of_request(key)
+        self.request_key(key)
     }
 
     const fn facts(&self) -> &Facts {
@@ -85,7 +85,7 @@ impl Check<'_> {
         name.map_or(Lookup::Absent, |name| self.header(name))
     }
 
-    fn of_request(&self, key: &str) -> Lookup<'_> {
+    fn request_key(&self, key: &str) -> Lookup<'_> {
         let (request, facts) = (self.request, self.facts());
         let operation = facts.operation();
         let lists = matches!(
@@ -108,7 +108,7 @@ impl Check<'_> {
                 .as_deref()
                 .map_or(Lookup::Unknown, |it| Some(it).into()),
             _ if creates_bucket && (key == "aws:tagkeys" || key.starts_with("aws:requesttag/")) => {
-                self.of_document(|_| request_tags(&facts.tags, key))
+                self.document_key(|_| request_tags(&facts.tags, key))
             }
             "aws:currenttime" => Some(request.received.iso8601()).into(),
             "aws:epochtime" => Some(request.received.as_seconds().to_string()).into(),
@@ -146,14 +146,14 @@ impl Check<'_> {
             "s3:x-amz-metadata-directive" if copies => self.header_of(key),
             "s3:x-amz-object-ownership" if creates_bucket => self.header_of(key),
             "s3:locationconstraint" if creates_bucket => {
-                self.of_document(|document| document.location.as_deref().into())
+                self.document_key(|document| document.location.as_deref().into())
             }
             "s3:x-amz-content-sha256" => self.header_of(key),
-            "s3:authtype" => self.signature().map(|(place, _)| place).into(),
+            "s3:authtype" => self.signature().map(|(auth_type, _)| auth_type).into(),
             "s3:signatureversion" => self.signature().map(|(_, version)| version).into(),
             "s3:signatureage" => self.signature_age(),
-            "holdfast:commitmode" => self.own_header(header::COMMIT),
-            "holdfast:readmode" => self.own_header(HeaderName::from_static("x-holdfast-read")),
+            "holdfast:commitmode" => self.holdfast_header(header::COMMIT),
+            "holdfast:readmode" => self.holdfast_header(HeaderName::from_static("x-holdfast-read")),
             "holdfast:ingroup" => flag(facts.header(header::GROUP).is_some()),
             _ => Lookup::Absent,
         }
@@ -162,7 +162,7 @@ impl Check<'_> {
     /// Returns the value of a key for the commit of a staged write. The write was authorized with
     /// its headers, which are not stored. Its commit therefore passes if some values would be
     /// allowed.
-    fn of_staged_write(&self, key: &str) -> Option<Lookup<'static>> {
+    fn staged_write_key(&self, key: &str) -> Option<Lookup<'static>> {
         if self.facts().operation() != Op::CommitGroup || self.scope.get() != Scope::Key {
             return None;
         }
@@ -177,7 +177,7 @@ impl Check<'_> {
         }
     }
 
-    fn of_new_object(&self, key: &str) -> Lookup<'_> {
+    fn new_object_key(&self, key: &str) -> Lookup<'_> {
         let facts = self.facts();
         let is_acl = key == "s3:x-amz-acl" || key.starts_with("s3:x-amz-grant-");
         let is_tag = key.starts_with("s3:requestobjecttag");
@@ -192,7 +192,7 @@ impl Check<'_> {
         }
         match facts.operation() {
             _ if facts.creates_object() && is_tag => request_tags(&facts.tags, key),
-            _ if facts.creates_object() => self.of_creation_header(key),
+            _ if facts.creates_object() => self.creation_header_key(key),
             // CreateMultipartUpload was authorized with these values, and later requests can't change
             // them. So the later requests pass if some values would be allowed. `authorize_inherited`
             // checks the tags and ACL of another caller's upload.
@@ -202,18 +202,18 @@ impl Check<'_> {
                 Lookup::NeedsObject
             }
             Op::CreateBucket | Op::PutBucketAcl | Op::PutObjectAcl if is_acl => self.header_of(key),
-            Op::PutObjectTagging if is_tag => self.of_document(|_| request_tags(&facts.tags, key)),
+            Op::PutObjectTagging if is_tag => self.document_key(|_| request_tags(&facts.tags, key)),
             Op::PutObjectRetention | Op::PutObjectLegalHold
                 if key.starts_with("s3:object-lock-") =>
             {
-                self.of_document(|document| self.of_lock_document(document, key))
+                self.document_key(|document| self.lock_document_key(document, key))
             }
             _ if is_customer_key => self.header_of(key),
             _ => Lookup::Absent,
         }
     }
 
-    fn of_creation_header(&self, key: &str) -> Lookup<'_> {
+    fn creation_header_key(&self, key: &str) -> Lookup<'_> {
         let until = || self.facts().header(header::OBJECT_LOCK_RETAIN_UNTIL_DATE);
         match key {
             "s3:object-lock-mode" => self.header(header::OBJECT_LOCK_MODE),
@@ -222,23 +222,23 @@ impl Check<'_> {
                 match until().map(Timestamp::from_iso8601) {
                     None => Lookup::Absent,
                     Some(None) => Lookup::Unknown,
-                    Some(Some(until)) => self.of_retention_date(until, key),
+                    Some(Some(until)) => self.retention_date_key(until, key),
                 }
             }
             _ => self.header_of(key),
         }
     }
 
-    fn of_lock_document(&self, document: &Document, key: &str) -> Lookup<'static> {
+    fn lock_document_key(&self, document: &Document, key: &str) -> Lookup<'static> {
         match (key, document.retention) {
             ("s3:object-lock-legal-hold", _) => document.legal_hold.map(|it| it.as_str()).into(),
             (_, None) => Lookup::Absent,
             ("s3:object-lock-mode", Some(retention)) => Some(retention.mode.as_str()).into(),
-            (_, Some(retention)) => self.of_retention_date(retention.until, key),
+            (_, Some(retention)) => self.retention_date_key(retention.until, key),
         }
     }
 
-    fn of_retention_date(&self, until: Timestamp, key: &str) -> Lookup<'static> {
+    fn retention_date_key(&self, until: Timestamp, key: &str) -> Lookup<'static> {
         let left_ms = until.as_ms().saturating_sub(self.request.received.as_ms());
         match key {
             "s3:object-lock-retain-until-date" => Some(until.iso8601()).into(),
@@ -249,7 +249,7 @@ impl Check<'_> {
         }
     }
 
-    fn of_document<'s>(&'s self, read: impl FnOnce(&'s Document) -> Lookup<'s>) -> Lookup<'s> {
+    fn document_key<'s>(&'s self, read: impl FnOnce(&'s Document) -> Lookup<'s>) -> Lookup<'s> {
         let Some(document) = &self.facts().document else {
             self.lacked_document.set(true);
             return Lookup::Unknown;
@@ -296,7 +296,7 @@ impl Check<'_> {
     /// Returns the signature's location and version, by AWS's names.
     fn signature(&self) -> Option<(&'static str, &'static str)> {
         self.request.identity()?;
-        let (place, is_version_4) = match self.facts().header(AUTHORIZATION) {
+        let (auth_type, is_version_4) = match self.facts().header(AUTHORIZATION) {
             Some(value) => ("REST-HEADER", value.starts_with("AWS4-")),
             None => (
                 "REST-QUERY-STRING",
@@ -304,7 +304,7 @@ impl Check<'_> {
             ),
         };
         Some((
-            place,
+            auth_type,
             if is_version_4 {
                 "AWS4-HMAC-SHA256"
             } else {
@@ -338,7 +338,7 @@ impl Check<'_> {
 
     /// Returns one of Holdfast's own headers in lower case, because their values are
     /// case-insensitive.
-    fn own_header(&self, name: HeaderName) -> Lookup<'_> {
+    fn holdfast_header(&self, name: HeaderName) -> Lookup<'_> {
         match self.header(name) {
             Lookup::One(value) => Lookup::One(value.to_ascii_lowercase().into()),
             other => other,

@@ -71,11 +71,11 @@ pub async fn explain<'a>(
     metadata: &'a Metadata,
     question: Question<'a>,
 ) -> Result<Explanation, S3Error> {
-    let (kind, only) = resolve(&question).ok_or_else(|| {
+    let (kind, single_action) = resolve(&question).ok_or_else(|| {
         let message = "There is no such S3 action or operation. Give a name such as GetObject or s3:ListBucket.";
         S3Error::invalid_argument(message, "action", question.action)
     })?;
-    let scope = only.unwrap_or(needs::main(kind, None)).scope;
+    let scope = single_action.unwrap_or(needs::main(kind, None)).scope;
     let (name, key) = resource(&question, scope)?;
     let mut request = Request::internal("explain", "", Timestamp::from_ms(metadata.now_ms()));
     request.principal = question.principal.clone();
@@ -103,16 +103,16 @@ pub async fn explain<'a>(
     if scope == Scope::Version {
         check = check.on(version.as_ref().map_or(Stored::Missing, Stored::Version));
     }
-    let mut all: Vec<Need> = match only {
+    let mut all: Vec<Need> = match single_action {
         Some(need) => vec![need],
         None => needs::all(kind, question.version_id, &request.facts).collect(),
     };
     if point.is_some() && all[0].action != needs::READ_HISTORY {
-        all.push(all[0].of_history());
+        all.push(all[0].on_past_state());
     }
     let mut steps: Vec<AuditDecision> = all.into_iter().map(|need| step(&check, need)).collect();
     if let (Some(bucket), Some(key), Stored::Missing, None) =
-        (check.bucket, key, check.stored, only)
+        (check.bucket, key, check.stored, single_action)
         && steps.iter().all(|step| step.allowed)
     {
         let version_id = question.version_id;
@@ -152,7 +152,7 @@ fn resolve(question: &Question<'_>) -> Option<(OperationKind, Option<Need>)> {
             Some(_) => OperationKind::GetObject,
             None => OperationKind::ListObjects,
         };
-        return Some((kind, Some(needs::main(kind, None).of_history())));
+        return Some((kind, Some(needs::main(kind, None).on_past_state())));
     }
     let mut kinds = OperationKind::ALL.iter().copied();
     match kinds.find(|kind| kind.name().eq_ignore_ascii_case(name)) {
@@ -173,13 +173,17 @@ fn resource<'q>(
     question: &Question<'q>,
     scope: Scope,
 ) -> Result<(Option<&'q str>, Option<&'q str>), S3Error> {
-    let lacks =
+    let missing_argument =
         |message: &'static str| S3Error::invalid_argument(message, "action", question.action);
     match (scope, question.bucket, question.key) {
         (Scope::Account, ..) => Ok((None, None)),
-        (_, None, _) => Err(lacks("This action needs a bucket: give s3://BUCKET.")),
+        (_, None, _) => Err(missing_argument(
+            "This action needs a bucket: give s3://BUCKET.",
+        )),
         (Scope::Bucket | Scope::NewBucket, bucket, _) => Ok((bucket, None)),
-        (_, _, None) => Err(lacks("This action needs an object: give s3://BUCKET/KEY.")),
+        (_, _, None) => Err(missing_argument(
+            "This action needs an object: give s3://BUCKET/KEY.",
+        )),
         (_, bucket, key) => Ok((bucket, key)),
     }
 }
@@ -259,7 +263,7 @@ fn missing_object(request: &Request, object: Object<'_>) -> Option<AuditDecision
     };
     let listing = Check::listing(request, object);
     let mut step = match step(&listing, need) {
-        listed if listed.allowed && object.point.is_some() => step(&listing, need.of_history()),
+        listed if listed.allowed && object.point.is_some() => step(&listing, need.on_past_state()),
         refused => refused,
     };
     step.reason = format!(

@@ -146,9 +146,9 @@ pub(crate) fn authorize_parsed(
     request: &Request,
     target: &Target,
     operation: &Operation,
-    so_far: Authorized,
+    head_result: Authorized,
 ) -> Result<(), S3Error> {
-    if so_far.needs_document {
+    if head_result.needs_document {
         authorize(request, target)?;
     }
     released_keys::check_document(request, operation)?;

@@ -136,7 +136,7 @@ const fn rule(kind: OperationKind) -> Rule {
 
 impl Need {
     /// Returns the additional action that this one needs on a past state.
-    pub(super) const fn of_history(self) -> Self {
+    pub(super) const fn on_past_state(self) -> Self {
         Self {
             action: READ_HISTORY,
             ..self

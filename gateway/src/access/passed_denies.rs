@@ -53,11 +53,11 @@ pub async fn passed_denies(metadata: Metadata) -> Result<BypassedDenies> {
         metadata,
         policies: OnceCell::new(),
     };
-    let mut passed = BypassedDenies::default();
+    let mut bypassed = BypassedDenies::default();
     for route in scan.metadata.routes(None).await? {
         if let Some(deny) = scan.route(&route).await? {
             let (bucket, destination) = (&route.name, &route.plan.destination);
-            passed.rules.push(format!(
+            bypassed.rules.push(format!(
                 "replication of bucket {bucket} to {destination} {deny}"
             ));
         }
@@ -66,7 +66,7 @@ pub async fn passed_denies(metadata: Metadata) -> Result<BypassedDenies> {
         for rule in &it.rules {
             if let Some(deny) = scan.notification(&it.bucket_name, rule).await? {
                 let (bucket, webhook) = (&it.bucket_name, &rule.webhook);
-                passed.notifications.push(format!(
+                bypassed.notifications.push(format!(
                     "bucket {bucket} sends keys to webhook {webhook} for {deny}"
                 ));
             }
@@ -77,12 +77,12 @@ pub async fn passed_denies(metadata: Metadata) -> Result<BypassedDenies> {
         let forks = scan.metadata.forks(&after, FORKS_PER_READ).await?;
         for fork in forks.iter().filter(|it| it.denies.is_none()) {
             if let Some(base) = &fork.base {
-                passed.forks.extend(scan.fork(&fork.bucket, base).await?);
+                bypassed.forks.extend(scan.fork(&fork.bucket, base).await?);
             }
         }
         match forks.get(FORKS_PER_READ - 1) {
             Some(last) => after.clone_from(&last.bucket),
-            None => return Ok(passed),
+            None => return Ok(bypassed),
         }
     }
 }
@@ -158,14 +158,14 @@ impl Scan {
     }
 
     async fn route_of_unknown_author(&self, rights: &RouteRights<'_>) -> Result<Option<String>> {
-        let own = self.policies_of(rights.source.bucket.owner).await?;
+        let account_policies = self.policies_of(rights.source.bucket.owner).await?;
         let connection = AnyConnection {
             is_server_copy: true,
             address: None,
         };
         Ok(rights.uses().find_map(|used| {
-            let of_bucket = used.bucket.and_then(bucket_policy);
-            of_bucket.iter().chain(&own).find_map(|(name, policy)| {
+            let bucket_deny = used.bucket.and_then(bucket_policy);
+            bucket_deny.iter().chain(&account_policies).find_map(|(name, policy)| {
                 let denies = policy.possible_denies(
                     used.action,
                     &used.resource,
@@ -229,7 +229,7 @@ impl Scan {
         let Some(context) = self.bucket(base).await? else {
             return Ok(None);
         };
-        let own = self.policies_of(context.bucket.owner).await?;
+        let account_policies = self.policies_of(context.bucket.owner).await?;
         let connection = AnyConnection {
             is_server_copy: false,
             address: None,
@@ -244,10 +244,10 @@ impl Scan {
                 .map(|(action, resource)| policy.possible_denies(action, &resource, &connection))
                 .concat()
         };
-        let of_bucket = bucket_policy(&context)
+        let bucket_deny = bucket_policy(&context)
             .and_then(|(name, policy)| Some((name, *denies(policy, base).first()?)));
-        let found = of_bucket.or_else(|| {
-            own.into_iter().find_map(|(name, policy)| {
+        let found = bucket_deny.or_else(|| {
+            account_policies.into_iter().find_map(|(name, policy)| {
                 let in_fork = denies(policy, fork);
                 Some((
                     name,
@@ -277,8 +277,8 @@ impl Scan {
             .policies
             .get_or_try_init(|| self.read_policies())
             .await?;
-        let own = all.iter().filter(|it| it.0 == account);
-        Ok(own
+        let account_policies = all.iter().filter(|it| it.0 == account);
+        Ok(account_policies
             .map(|(_, name, policy)| (name.clone(), policy))
             .collect())
     }

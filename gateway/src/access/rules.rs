@@ -76,7 +76,7 @@ pub(crate) struct RouteRights<'a> {
 }
 
 /// An action that a rule performs.
-pub(super) struct Use<'a> {
+pub(super) struct RuleAction<'a> {
     pub(super) action: &'static str,
     /// A final `*` stands for any text.
     pub(super) resource: String,
@@ -125,16 +125,16 @@ impl<'a> RouteRights<'a> {
         Ok(author_of(request))
     }
 
-    pub(super) fn uses(&self) -> impl Iterator<Item = Use<'a>> {
+    pub(super) fn uses(&self) -> impl Iterator<Item = RuleAction<'a>> {
         let enabled = self.plan.rules.iter().filter(|it| !it.is_disabled);
         enabled.flat_map(|rule| self.uses_of(rule))
     }
 
-    pub(super) fn uses_of(&self, rule: &'a LinkRule) -> Vec<Use<'a>> {
+    pub(super) fn uses_of(&self, rule: &'a LinkRule) -> Vec<RuleAction<'a>> {
         let mut uses = Vec::new();
         let mut add =
             |(bucket, resource): &(_, String), main: &[&'static str], implied: &[&'static str]| {
-                uses.extend(main.iter().chain(implied).map(|action| Use {
+                uses.extend(main.iter().chain(implied).map(|action| RuleAction {
                     action,
                     resource: resource.clone(),
                     bucket: *bucket,
@@ -223,7 +223,7 @@ fn keys_of(account: AccountId, region: &str) -> String {
     }
 }
 
-impl Use<'_> {
+impl RuleAction<'_> {
     /// Evaluates this action. `connection` supplies the condition keys that are the same for all
     /// objects.
     pub(super) fn decide<T>(
@@ -260,7 +260,7 @@ impl Use<'_> {
 
 /// The condition keys for any object that a rule selects.
 pub(super) struct AnyObject<'a> {
-    used: &'a Use<'a>,
+    used: &'a RuleAction<'a>,
     connection: &'a dyn Conditions,
 }
 
@@ -274,7 +274,7 @@ impl Conditions for AnyObject<'_> {
             "s3:x-amz-storage-class",
             "s3:x-amz-website-redirect-location",
         ];
-        let Use {
+        let RuleAction {
             action,
             rule,
             bucket,

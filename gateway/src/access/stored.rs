@@ -122,7 +122,7 @@ fn acl_keys(access: &ObjectAccess, bucket_owner: &Account) -> (ConditionValues, 
     if !access.acl.grants_to_others(access.owner.id) {
         return (keys, false);
     }
-    let is_it = |canned: &CannedAcl| canned.acl(&access.owner, bucket_owner) == access.acl;
+    let matches_acl = |canned: &CannedAcl| canned.acl(&access.owner, bucket_owner) == access.acl;
     let canned = [
         CannedAcl::BucketOwnerFullControl,
         CannedAcl::BucketOwnerRead,
@@ -131,7 +131,7 @@ fn acl_keys(access: &ObjectAccess, bucket_owner: &Account) -> (ConditionValues, 
         CannedAcl::AuthenticatedRead,
         CannedAcl::LogDeliveryWrite,
     ];
-    if let Some(canned) = canned.into_iter().find(is_it) {
+    if let Some(canned) = canned.into_iter().find(matches_acl) {
         let keys = keys.with("s3:x-amz-acl", canned.as_str());
         return (keys, canned != CannedAcl::BucketOwnerFullControl);
     }

@@ -41,12 +41,12 @@ pub struct ViaConsole;
 /// them.
 #[derive(Clone, Default)]
 pub struct Trail {
-    notes: Option<Arc<Mutex<Notes>>>,
+    details: Option<Arc<Mutex<Details>>>,
     is_recording: bool,
 }
 
 #[derive(Default)]
-struct Notes {
+struct Details {
     service: AuditService,
     operation: Cow<'static, str>,
     bucket: Option<String>,
@@ -95,38 +95,38 @@ impl Trail {
         self.is_recording
     }
 
-    fn note(&self, note: impl FnOnce(&mut Notes)) {
-        if let Some(notes) = &self.notes {
-            note(&mut notes.lock());
+    fn update(&self, change: impl FnOnce(&mut Details)) {
+        if let Some(details) = &self.details {
+            update(&mut details.lock());
         }
     }
 
     /// Records the request's service and operation.
     pub fn operation(&self, service: AuditService, name: impl Into<Cow<'static, str>>) {
-        self.note(|it| (it.service, it.operation) = (service, name.into()));
+        self.update(|it| (it.service, it.operation) = (service, name.into()));
     }
 
     /// Records the bucket, key and version that the request names.
     pub fn target(&self, bucket: Option<&str>, key: Option<&str>, version_id: Option<&str>) {
         let [bucket, key, version_id] = [bucket, key, version_id].map(|it| it.map(str::to_owned));
-        self.note(|it| (it.bucket, it.key, it.version_id) = (bucket, key, version_id));
+        self.update(|it| (it.bucket, it.key, it.version_id) = (bucket, key, version_id));
     }
 
     /// Records the keys that the request's document lists.
     pub fn keys<'k>(&self, keys: impl Iterator<Item = &'k str>) {
         if self.is_recording {
-            self.note(|it| it.keys = keys.map(str::to_owned).collect());
+            self.update(|it| it.keys = keys.map(str::to_owned).collect());
         }
     }
 
     /// Records the `BUCKET/KEY` that the request copies or renames.
     pub fn source(&self, source: &str) {
-        self.note(|it| it.source = Some(source.to_owned()));
+        self.update(|it| it.source = Some(source.to_owned()));
     }
 
     /// Records a description of the request's change or result. It must not contain a secret.
     pub fn detail(&self, text: impl Into<String>) {
-        self.note(|it| it.detail = Some(text.into()));
+        self.update(|it| it.detail = Some(text.into()));
     }
 
     /// Records an argument of the request's change. Secrets are recognized by their names and
@@ -134,44 +134,44 @@ impl Trail {
     pub fn argument(&self, name: &str, value: Value) {
         if self.is_recording && !value.is_null() {
             let value = loggable(name, value);
-            self.note(|it| drop(it.arguments.insert(name.to_owned(), value)));
+            self.update(|it| drop(it.arguments.insert(name.to_owned(), value)));
         }
     }
 
     /// Records the atomic group that the request creates, ends, or stages a write in.
     pub fn group(&self, id: GroupId) {
-        self.note(|it| it.group = Some(id.0.simple().to_string()));
+        self.update(|it| it.group = Some(id.0.simple().to_string()));
     }
 
     /// Records the share link that validly signed the request.
     pub fn share(&self, id: &str, owner: &Identity) {
         let (id, owner) = (id.to_owned(), principal_of(owner));
-        self.note(|it| it.share = Some(Box::new(AuditShare { id, owner })));
+        self.update(|it| it.share = Some(Box::new(AuditShare { id, owner })));
     }
 
     /// Records the access key that the request names, before the signature is checked.
     pub fn claimed_key(&self, access_key: String) {
-        self.note(|it| it.claimed_key = Some(access_key));
+        self.update(|it| it.claimed_key = Some(access_key));
     }
 
     /// Records the authenticated sender.
     pub fn identity(&self, identity: &Arc<Identity>) {
-        self.note(|it| it.identity = Some(Arc::clone(identity)));
+        self.update(|it| it.identity = Some(Arc::clone(identity)));
     }
 
     /// Records the provider and the subject of the request's verified token.
     pub fn web_identity(&self, provider: &str, subject: &str) {
-        self.note(|it| it.web_identity = Some((provider.to_owned(), subject.to_owned())));
+        self.update(|it| it.web_identity = Some((provider.to_owned(), subject.to_owned())));
     }
 
     /// Records the client's address, if it differs from the connection's peer.
     pub fn client(&self, address: IpAddr, is_tls: bool) {
-        self.note(|it| it.client = Some((address.to_canonical(), is_tls)));
+        self.update(|it| it.client = Some((address.to_canonical(), is_tls)));
     }
 
     /// Records the error code.
     pub fn error(&self, code: impl Into<Cow<'static, str>>) {
-        self.note(|it| it.error = Some(code.into()));
+        self.update(|it| it.error = Some(code.into()));
     }
 
     /// Records the result of a policy evaluation. A provisional result that depends on the object
@@ -184,7 +184,7 @@ impl Trail {
         };
         if is_wanted {
             let (action, resource) = (decision.action(), decision.resource());
-            self.decided(
+            self.add_decision(
                 action,
                 resource,
                 decision.is_allowed(),
@@ -195,24 +195,24 @@ impl Trail {
 
     /// Records a refusal by a rule other than a policy.
     pub fn refusal(&self, action: &str, resource: &str, reason: String) {
-        self.decided(action, resource, false, reason);
+        self.add_decision(action, resource, false, reason);
     }
 
     /// Records a decision, replacing an earlier one on the same action and resource.
-    fn decided(&self, action: &str, resource: &str, allowed: bool, reason: String) {
-        self.note(|notes| {
-            let all = match &mut notes.late {
+    fn add_decision(&self, action: &str, resource: &str, allowed: bool, reason: String) {
+        self.update(|details| {
+            let decisions = match &mut details.late {
                 Some(_) if allowed => return,
                 Some(late) => &mut late.event.decisions,
-                None => &mut notes.decisions,
+                None => &mut details.decisions,
             };
-            if let Some(same) = all
+            if let Some(same) = decisions
                 .iter_mut()
                 .find(|it| it.action == action && it.resource == resource)
             {
                 (same.allowed, same.reason) = (allowed, reason);
-            } else if all.len() < if allowed { MAX_ALLOWED } else { MAX_DECISIONS } {
-                all.push(AuditDecision {
+            } else if decisions.len() < if allowed { MAX_ALLOWED } else { MAX_DECISIONS } {
+                decisions.push(AuditDecision {
                     action: action.to_owned(),
                     resource: resource.to_owned(),
                     allowed,
@@ -224,16 +224,16 @@ impl Trail {
 
     /// Records the reason for a 403, unless a denying decision was already recorded.
     pub fn refusal_unless_decided(&self, reason: impl FnOnce() -> String) {
-        self.note(|notes| {
-            if notes.decisions.iter().all(|it| it.allowed) {
-                notes.detail = Some(reason());
+        self.update(|details| {
+            if details.decisions.iter().all(|it| it.allowed) {
+                details.detail = Some(reason());
             }
         });
     }
 
     /// Discards the sender and the decisions, because the request is about to run again.
     pub fn restart(&self) {
-        self.note(|it| (it.identity, it.decisions) = (None, Vec::new()));
+        self.update(|it| (it.identity, it.decisions) = (None, Vec::new()));
     }
 }
 
@@ -276,9 +276,9 @@ impl AuditLog {
         }
         let received_ms = self.0.clock.now_ms();
         let trail = Trail {
-            notes: Some(Arc::new(Mutex::new(Notes {
+            details: Some(Arc::new(Mutex::new(Details {
                 service,
-                ..Notes::default()
+                ..Details::default()
             }))),
             is_recording: self.is_recording(received_ms),
         };
@@ -335,38 +335,38 @@ impl AuditEntry<'_> {
 
     fn close(&mut self, response: Option<(StatusCode, &HeaderMap)>) -> Option<u64> {
         let was_open = std::mem::take(&mut self.is_open);
-        let mut notes = None;
-        self.trail.note(|it| {
+        let mut details = None;
+        self.trail.update(|it| {
             let is_refusal = response.is_some_and(|(status, _)| {
                 is_refusal(status.as_u16(), it.error.as_deref(), &it.decisions)
             });
-            notes =
+            details =
                 (was_open && (self.trail.is_recording || is_refusal)).then(|| std::mem::take(it));
         });
-        let mut event = without_misplaced_signature(self.event(notes?, response));
+        let mut event = without_misplaced_signature(self.event(details?, response));
         let position = self.log.record(&event);
         if !event.keys.is_empty() {
             (event.keys, event.decisions) = (Vec::new(), Vec::new());
             event.detail = Some("refusals after the response began".to_owned());
             let log = self.log.clone();
             self.trail
-                .note(|it| it.late = Some(LateRefusals { log, event }));
+                .update(|it| it.late = Some(LateRefusals { log, event }));
         }
         position
     }
 
-    fn event(&self, notes: Notes, response: Option<(StatusCode, &HeaderMap)>) -> AuditEvent {
+    fn event(&self, details: Details, response: Option<(StatusCode, &HeaderMap)>) -> AuditEvent {
         let header = |name| response.and_then(|(_, headers)| headers.get(name));
-        let (client, tls) = notes.client.or(self.peer).unzip();
-        let bearer = notes
+        let (client, tls) = details.client.or(self.peer).unzip();
+        let bearer = details
             .web_identity
             .map(|(provider, subject)| AuditPrincipal {
                 provider: Some(provider),
                 subject: Some(subject),
                 ..AuditPrincipal::default()
             });
-        let is_known = notes.error.as_deref() == Some("SignatureDoesNotMatch");
-        let claimed_key = notes
+        let is_known = details.error.as_deref() == Some("SignatureDoesNotMatch");
+        let claimed_key = details
             .claimed_key
             .filter(|it| is_known || is_generated_id(it));
         let version_id = header(header::VERSION_ID).and_then(|it| it.to_str().ok());
@@ -374,31 +374,34 @@ impl AuditEntry<'_> {
         // Omit the arguments of a failed request, which may have failed because a secret was in the
         // wrong argument.
         let has_failed = response.is_some_and(|(status, _)| status.as_u16() >= 400);
-        let sender = notes.identity.as_deref().filter(|_| notes.share.is_none());
+        let sender = details
+            .identity
+            .as_deref()
+            .filter(|_| details.share.is_none());
         AuditEvent {
             time: Timestamp::from_ms(self.received_ms).iso8601_exact(),
             request_id: self.id.to_string(),
             process: self.log.0.process.clone(),
-            service: notes.service,
+            service: details.service,
             via_console: self.via_console,
-            operation: notes.operation.into_owned(),
+            operation: details.operation.into_owned(),
             method: self.method.as_str().to_owned(),
             path: format!("{:.MAX_PATH_CHARS$}", self.uri.path()),
-            bucket: notes.bucket,
-            key: notes.key,
-            version_id: version_id.map(str::to_owned).or(notes.version_id),
-            keys: notes.keys,
-            source: notes.source,
-            detail: notes.detail,
+            bucket: details.bucket,
+            key: details.key,
+            version_id: version_id.map(str::to_owned).or(details.version_id),
+            keys: details.keys,
+            source: details.source,
+            detail: details.detail,
             arguments: if has_failed {
                 Map::new()
             } else {
-                notes.arguments
+                details.arguments
             },
-            group: notes.group,
-            share: notes.share.map(|it| *it),
+            group: details.group,
+            share: details.share.map(|it| *it),
             principal: sender.map(principal_of).or(bearer),
-            access_key: notes
+            access_key: details
                 .identity
                 .map(|it| it.access_key_id.clone())
                 .or(claimed_key),
@@ -408,11 +411,11 @@ impl AuditEntry<'_> {
                 String::from_utf8_lossy(&it[..it.len().min(MAX_USER_AGENT_LEN)]).into_owned()
             }),
             status: response.map(|(status, _)| status.as_u16()),
-            error: notes.error.map(Cow::into_owned),
+            error: details.error.map(Cow::into_owned),
             request_bytes: self.request_bytes,
             response_bytes: number(header(CONTENT_LENGTH)).filter(|_| self.method != Method::HEAD),
             elapsed_ms: Some(self.began.elapsed().as_micros() as f64 / 1000.0),
-            decisions: notes.decisions,
+            decisions: details.decisions,
         }
     }
 }

@@ -65,8 +65,8 @@ pub(super) fn encode_line(event: &AuditEvent) -> Bytes {
 pub(super) fn event_of_request(line: &[u8], request_id: &str) -> Option<AuditEvent> {
     // The id is the second field. Parsing every line would take a hundred times as long.
     let start = &line[..line.len().min(96)];
-    let mut places = start.windows(request_id.len().max(1));
-    places.find(|it| *it == request_id.as_bytes())?;
+    let mut windows = start.windows(request_id.len().max(1));
+    windows.find(|it| *it == request_id.as_bytes())?;
     let event: AuditEvent = serde_json::from_slice(line).ok()?;
     (event.request_id == request_id).then_some(event)
 }

@@ -164,8 +164,8 @@ impl WebhookTarget {
 #[async_trait]
 impl AuditTarget for WebhookTarget {
     async fn write(&self, lines: Bytes) -> Result<(), String> {
-        let mut kept = self.poster.lock().await;
-        let poster = match kept.take() {
+        let mut cached = self.poster.lock().await;
+        let poster = match cached.take() {
             Some(poster) => poster,
             None => self.new_poster().await?,
         };
@@ -174,7 +174,7 @@ impl AuditTarget for WebhookTarget {
         if !reply.status.is_success() {
             return Err(format!("the webhook responded with {}", reply.status));
         }
-        *kept = Some(poster);
+        *cached = Some(poster);
         Ok(())
     }
 }

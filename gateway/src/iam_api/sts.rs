@@ -74,10 +74,10 @@ pub(super) async fn web_identity(
     connection: &Connection,
 ) -> Result<Output> {
     refuse_unsupported(WEB_IDENTITY, form)?;
-    let (asked, token) = (assume_role(form)?, form.required("WebIdentityToken")?);
+    let (request, token) = (assume_role(form)?, form.required("WebIdentityToken")?);
     let (issued, provider, claims) = iam
         .assume_role_with_web_identity(
-            &asked,
+            &request,
             (token, form.get("WebIdentityAccessToken")),
             connection,
         )

@@ -12,30 +12,30 @@ pub struct RecentFailure(Arc<Mutex<Causes>>);
 
 #[derive(Debug, Default)]
 struct Causes {
-    of_request: Option<(Instant, String)>,
-    of_check: Option<String>,
+    request_failure: Option<(Instant, String)>,
+    check_failure: Option<String>,
 }
 
 impl RecentFailure {
     pub(crate) fn record(&self, cause: String, lasts: Duration) {
-        self.0.lock().of_request = Some((Instant::now() + lasts, cause));
+        self.0.lock().request_failure = Some((Instant::now() + lasts, cause));
     }
 
     /// Records the result of a periodic check. It stays valid until the next check.
     pub(super) fn record_check(&self, cause: Option<String>) {
-        self.0.lock().of_check = cause;
+        self.0.lock().check_failure = cause;
     }
 
     /// Returns the cause, or `None` if there was no failure or its record has expired.
     pub fn cause(&self) -> Option<String> {
         let causes = self.0.lock();
         let recent = causes
-            .of_request
+            .request_failure
             .as_ref()
             .filter(|(until, _)| Instant::now() < *until);
         recent
             .map(|(_, cause)| cause)
-            .or(causes.of_check.as_ref())
+            .or(causes.check_failure.as_ref())
             .cloned()
     }
 }

@@ -152,26 +152,26 @@ impl Kms {
         let id = (name.clone(), wrapped.map(str::to_owned));
         let entry = self.entry(&id);
         let lookup = entry.key.get_or_try_init(|| self.call(name, wrapped));
-        let late = |_| {
+        let timed_out = |_| {
             Err(KmsError::Unavailable(format!(
                 "no response within {} s",
                 DEADLINE.as_secs()
             )))
         };
         let began = Instant::now();
-        let found = timeout(DEADLINE, lookup).await.unwrap_or_else(late);
+        let found = timeout(DEADLINE, lookup).await.unwrap_or_else(timed_out);
         if let Err(KmsError::Unavailable(cause)) = &found
             && began.elapsed() >= HANG
         {
             self.hang.record(cause.clone(), HANG);
         }
         match &found {
-            Err(_) => self.forget(&id, &entry),
+            Err(_) => self.evict(&id, &entry),
             Ok(key) if wrapped.is_none() => {
                 // Also cache the key by its wrapped form, so that reading the new object needs no
                 // call.
                 let id = (name.clone(), Some(key.wrapped.clone()));
-                self.keep(&mut self.cache.lock(), id, &entry);
+                self.insert(&mut self.cache.lock(), id, &entry);
             }
             Ok(_) => {}
         }
@@ -208,11 +208,11 @@ impl Kms {
             expires: now + self.cache_time,
             key: OnceCell::new(),
         });
-        self.keep(&mut cache, id.clone(), &entry);
+        self.insert(&mut cache, id.clone(), &entry);
         entry
     }
 
-    fn keep(&self, cache: &mut HashMap<CacheKey, Cached>, id: CacheKey, entry: &Cached) {
+    fn insert(&self, cache: &mut HashMap<CacheKey, Cached>, id: CacheKey, entry: &Cached) {
         if !self.cache_time.is_zero() && cache.len() < MAX_CACHED {
             cache.insert(id, Arc::clone(entry));
         }
@@ -230,7 +230,7 @@ impl Kms {
         }
     }
 
-    fn forget(&self, id: &CacheKey, entry: &Cached) {
+    fn evict(&self, id: &CacheKey, entry: &Cached) {
         let mut cache = self.cache.lock();
         if cache.get(id).is_some_and(|it| Arc::ptr_eq(it, entry)) {
             cache.remove(id);

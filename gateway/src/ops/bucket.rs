@@ -41,7 +41,7 @@ const FIRST_REGION: &str = "us-east-1";
 const MAX_BUCKETS: u32 = 10_000;
 
 /// Number of buckets fetched by one metadata query.
-const ASKED: usize = 1000;
+const BUCKETS_PER_QUERY: usize = 1000;
 
 impl Handler {
     pub(super) async fn create_bucket(
@@ -182,7 +182,7 @@ impl Handler {
         while buckets.len() <= page {
             let found = self
                 .metadata
-                .buckets_of(account.id, prefix, after.as_deref(), ASKED)
+                .buckets_of(account.id, prefix, after.as_deref(), BUCKETS_PER_QUERY)
                 .await;
             let found = found.map_err(metadata_failure)?;
             for bucket in &found {
@@ -193,7 +193,7 @@ impl Handler {
                     buckets.push(entry);
                 }
             }
-            if found.len() < ASKED {
+            if found.len() < BUCKETS_PER_QUERY {
                 break;
             }
             after = found.last().map(|last| last.name.clone());

@@ -33,10 +33,10 @@ use holdfast_sealing::CustomerKey;
 
 use super::Handler;
 use super::convert;
-use super::encryption::{Chosen, check_key};
+use super::encryption::{ChosenEncryption, check_key};
 use super::error::{Target, provoked};
-use super::get::verify::whole;
-use super::get::version::Found;
+use super::get::verify::verify_whole_object;
+use super::get::version::FoundObject;
 use crate::access;
 use crate::pipeline::Arrival;
 
@@ -64,7 +64,7 @@ impl Handler {
             .encryption_of_write(&bucket, &input.encryption, &target)
             .await?;
         // On AWS, a bucket's default encryption counts as a change, even for an encrypted object.
-        let changes_nothing = input.changes_nothing() && chosen == Chosen::Plain;
+        let changes_nothing = input.changes_nothing() && chosen == ChosenEncryption::Plain;
         for _ in 0..ATTEMPTS {
             let found = self.copy_source(&input).await?;
             let stored = found.version.attributes.encryption.as_ref();
@@ -73,13 +73,13 @@ impl Handler {
                 && input.source.key == input.key;
             let chosen = match stored {
                 // A copy onto itself keeps the object's KMS key, unless the request or the bucket names an encryption.
-                Some(Encryption::Kms(own)) if chosen == Chosen::Plain && is_itself => {
+                Some(Encryption::Kms(own)) if chosen == ChosenEncryption::Plain && is_itself => {
                     &self.with_same_kms_key(own, &target).await?
                 }
                 _ => chosen.for_copy_of(stored),
             };
-            let is_as = chosen.is_as(stored) && bucket.shares_with(&found.bucket);
-            if changes_nothing && is_as {
+            let can_share = chosen.matches_stored(stored) && bucket.shares_with(&found.bucket);
+            if changes_nothing && can_share {
                 return Err(S3Error::invalid_request(
                     "This copy request is illegal because it is trying to copy an object to itself \
                      without changing the object's metadata, storage class, website redirect \
@@ -90,7 +90,7 @@ impl Handler {
             let object = Candidate::new(input.key.as_bytes(), &attributes, found.version.size);
             let plan = self.plan(policy.clone(), &bucket, &object)?;
             let all = 0..found.version.size;
-            if !is_as
+            if !can_share
                 || found.version.is_at_source()
                 || !self.is_protected(&plan, &found, all, target).await?
             {
@@ -98,7 +98,9 @@ impl Handler {
                     .copy_bytes(&input, &found, &plan, chosen, access.clone())
                     .await?
                 {
-                    Some(copied) => return Ok(self.dated(&bucket, &input, &found, copied).await),
+                    Some(copied) => {
+                        return Ok(self.with_expiration(&bucket, &input, &found, copied).await);
+                    }
                     None => continue,
                 }
             }
@@ -113,7 +115,7 @@ impl Handler {
             {
                 Ok(published) => {
                     let copied = copied(&found, published, checksum, chosen.shown())?;
-                    return Ok(self.dated(&bucket, &input, &found, copied).await);
+                    return Ok(self.with_expiration(&bucket, &input, &found, copied).await);
                 }
                 Err(MetadataError::SourceChanged) => {}
                 Err(error) => return Err(target.error(error)),
@@ -125,11 +127,11 @@ impl Handler {
     }
 
     /// Adds the copy's lifecycle expiration to the response.
-    async fn dated(
+    async fn with_expiration(
         &self,
         bucket: &Bucket,
         input: &CopyObjectInput,
-        found: &Found,
+        found: &FoundObject,
         copied: CopyObjectOutput,
     ) -> CopyObjectOutput {
         let (key, written_ms) = (input.key.as_bytes(), copied.last_modified.as_ms());
@@ -144,14 +146,14 @@ impl Handler {
     }
 
     /// Looks up the source version of a CopyObject or UploadPartCopy.
-    pub(super) async fn find_copied(&self, source: &CopySource) -> Result<Found, S3Error> {
+    pub(super) async fn find_copied(&self, source: &CopySource) -> Result<FoundObject, S3Error> {
         let found = self.find_to_share(&source.bucket, &source.key, source.version_id.as_ref());
-        let found = found.await.map_err(of_source)?;
+        let found = found.await.map_err(source_error)?;
         self.check_region(&found.bucket)?;
         Ok(found)
     }
 
-    async fn copy_source(&self, input: &CopyObjectInput) -> Result<Found, S3Error> {
+    async fn copy_source(&self, input: &CopyObjectInput) -> Result<FoundObject, S3Error> {
         let source = &input.source;
         let found = self.find_copied(source).await?;
         self.check_movable(&source.bucket, &found.bucket, &found.version)
@@ -180,7 +182,7 @@ impl Handler {
     async fn publish_copy(
         &self,
         input: &CopyObjectInput,
-        found: &Found,
+        found: &FoundObject,
         checksum: Option<&ObjectChecksum>,
         access: Option<ObjectAccess>,
     ) -> Result<Published, MetadataError> {
@@ -204,9 +206,9 @@ impl Handler {
         match self.mode.group() {
             Some(group) => self.metadata.stage_copy(group, command).await,
             None => {
-                let place = self.among_streams(&command.bucket, &command.key);
+                let stream_position = self.position_among_streams(&command.bucket, &command.key);
                 Arrival::overtake(
-                    place,
+                    stream_position,
                     self.metadata.copy_object(command),
                     may_have_committed,
                 )
@@ -218,7 +220,7 @@ impl Handler {
     /// Returns the copy's attributes, except for its encryption, owner and ACL.
     pub(super) fn copied_attributes(
         input: &CopyObjectInput,
-        found: &Found,
+        found: &FoundObject,
         checksum: Option<&ObjectChecksum>,
     ) -> Attributes {
         let mut attributes = match &input.metadata {
@@ -247,7 +249,7 @@ impl Handler {
         attributes
     }
 
-    fn copied_tags(input: &CopyObjectInput, found: &Found) -> BTreeMap<String, String> {
+    fn copied_tags(input: &CopyObjectInput, found: &FoundObject) -> BTreeMap<String, String> {
         match &input.tagging {
             TaggingDirective::Copy => found.version.attributes.tags.clone(),
             TaggingDirective::Replace(tags) => convert::stored_tags(tags),
@@ -260,7 +262,7 @@ impl Handler {
     async fn copied_checksum(
         &self,
         input: &CopyObjectInput,
-        found: &Found,
+        found: &FoundObject,
     ) -> Result<Option<Option<ObjectChecksum>>, S3Error> {
         let wanted = input.checksum_algorithm;
         let stored = found.version.attributes.checksum.as_ref();
@@ -269,19 +271,21 @@ impl Handler {
             stored.filter(|it| wanted.is_none_or(|wanted| wanted == it.checksum.algorithm));
         let of_all_bytes = match &stored {
             Some(it) if it.kind == ChecksumType::Composite => {
-                self.joined_checksum(&found.version, it).await?
+                self.combined_checksum(&found.version, it).await?
             }
             stored => stored.clone(),
         };
         match (of_all_bytes, wanted) {
-            (None, Some(wanted)) => Ok(self.read_through(input, found, wanted).await?.map(Some)),
+            (None, Some(wanted)) => {
+                Ok(self.compute_checksum(input, found, wanted).await?.map(Some))
+            }
             (of_all_bytes, _) => Ok(Some(of_all_bytes.or(stored))),
         }
     }
 
     /// Derives a full-object checksum from the part checksums of an object with a composite
     /// checksum. Returns `None` if that is not possible.
-    async fn joined_checksum(
+    async fn combined_checksum(
         &self,
         version: &Version,
         composite: &ObjectChecksum,
@@ -311,7 +315,7 @@ impl Handler {
     pub(super) async fn source_bytes(
         &self,
         source: &CopySource,
-        found: &Found,
+        found: &FoundObject,
         range: Range<u64>,
         key: Option<&CustomerKey>,
     ) -> Result<Option<ByteStream>, S3Error> {
@@ -329,14 +333,16 @@ impl Handler {
         }
         let (bucket, key) = (source.bucket.as_str(), source.key.as_str());
         let object = format!("version {} of {bucket}/{key}", found.version.version_id.0);
-        whole(&found.version, object, bytes).await.map(Some)
+        verify_whole_object(&found.version, object, bytes)
+            .await
+            .map(Some)
     }
 
     #[tracing::instrument(level = "debug", skip_all)]
-    async fn read_through(
+    async fn compute_checksum(
         &self,
         input: &CopyObjectInput,
-        found: &Found,
+        found: &FoundObject,
         algorithm: ChecksumAlgorithm,
     ) -> Result<Option<ObjectChecksum>, S3Error> {
         let all = 0..found.version.size;
@@ -352,7 +358,7 @@ impl Handler {
 }
 
 /// Replaces the read error for a delete marker's version id with the error that copies return.
-fn of_source(error: S3Error) -> S3Error {
+fn source_error(error: S3Error) -> S3Error {
     match error.code() {
         ErrorCode::MethodNotAllowed => S3Error::invalid_request(
             "The source of a copy request may not specifically refer to a delete marker by \
@@ -363,7 +369,7 @@ fn of_source(error: S3Error) -> S3Error {
 }
 
 fn copied(
-    found: &Found,
+    found: &FoundObject,
     published: Published,
     checksum: Option<ObjectChecksum>,
     encryption: Option<AppliedEncryption>,

@@ -128,8 +128,8 @@ impl DataProbe {
         let mut all = written.clone();
         all.append(&mut self.leftovers.lock());
         let deletion = tokio::time::timeout(DELETE_LIMIT, self.blobs.delete(all.clone())).await;
-        let gone = deletion.unwrap_or_default().gone;
-        all.retain(|it| written.contains(it) || !gone.contains(it));
+        let deleted = deletion.unwrap_or_default().gone;
+        all.retain(|it| written.contains(it) || !deleted.contains(it));
         all.truncate(MAX_LEFTOVERS);
         self.leftovers.lock().extend(all);
     }

@@ -26,7 +26,7 @@ use crate::pipeline::Arrival;
 
 /// Number of concurrent deletes per request. It is enough to fill a group commit, but leaves space
 /// in the queue for other requests.
-const SIDE_BY_SIDE: usize = 64;
+const CONCURRENT_DELETES: usize = 64;
 
 impl Handler {
     pub(super) async fn delete_object(
@@ -70,7 +70,7 @@ impl Handler {
         // Run the deletes in batches. A sliding window would start them one by one, in many small
         // transactions.
         while !objects.as_slice().is_empty() {
-            let deletes = join_all(objects.by_ref().take(SIDE_BY_SIDE).map(delete));
+            let deletes = join_all(objects.by_ref().take(CONCURRENT_DELETES).map(delete));
             results.extend(deletes.await);
         }
         let mut errors = results.iter().filter_map(|it| it.outcome.as_ref().err());
@@ -120,14 +120,19 @@ impl Handler {
             }
             WriteMode::Staged(group) => self.metadata.stage_delete(*group, command).await,
             WriteMode::Direct => {
-                let place = self
-                    .among_streams(&command.bucket, &command.key)
+                let stream_position = self
+                    .position_among_streams(&command.bucket, &command.key)
                     .filter(|_| object.version_id.is_none());
                 let has_effect = |deleted: &Result<_, _>| match deleted {
                     Err(MetadataError::NoSuchKey) => !object.condition.needs_object(),
                     other => may_have_committed(other),
                 };
-                Arrival::overtake(place, self.metadata.delete_object(command), has_effect).await
+                Arrival::overtake(
+                    stream_position,
+                    self.metadata.delete_object(command),
+                    has_effect,
+                )
+                .await
             }
         };
         match deleted {

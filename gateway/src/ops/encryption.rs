@@ -31,7 +31,7 @@ use crate::kms::KmsKeyName;
 
 /// How the bytes of one write are encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Chosen {
+pub(super) enum ChosenEncryption {
     /// No encryption.
     Plain,
     /// SSE-S3: a master key wraps the data key.
@@ -42,7 +42,7 @@ pub(super) enum Chosen {
     Kms(Box<KmsEncryption>, CustomerKey),
 }
 
-impl Chosen {
+impl ChosenEncryption {
     /// Returns the form that is stored with a version.
     pub(super) fn stored(&self) -> Option<StoredEncryption> {
         match self {
@@ -84,7 +84,7 @@ impl Chosen {
     }
 
     /// Whether data with the encryption `stored` already matches this choice, and so can be shared.
-    pub(super) const fn is_as(&self, stored: Option<&StoredEncryption>) -> bool {
+    pub(super) const fn matches_stored(&self, stored: Option<&StoredEncryption>) -> bool {
         matches!(
             (self, stored),
             (Self::Plain, None) | (Self::Server, Some(StoredEncryption::ServerKey))
@@ -108,33 +108,33 @@ impl Handler {
     pub(super) async fn encryption_of_write(
         &self,
         bucket: &Bucket,
-        asked: &WriteEncryption,
+        requested: &WriteEncryption,
         object: &Target<'_>,
-    ) -> Result<Chosen, S3Error> {
-        let says = bucket_encryption(bucket)?;
-        let of_bucket = says.as_ref().and_then(|it| it.kms.as_ref());
-        let by_kms = |mut asked: KmsRequest| {
-            asked.key_id = asked.key_id.or_else(|| of_bucket?.key_id.clone());
-            Box::pin(self.new_kms_encryption(asked, object))
+    ) -> Result<ChosenEncryption, S3Error> {
+        let bucket_default = bucket_encryption(bucket)?;
+        let bucket_kms = bucket_default.as_ref().and_then(|it| it.kms.as_ref());
+        let with_kms = |mut requested: KmsRequest| {
+            requested.key_id = requested.key_id.or_else(|| bucket_kms?.key_id.clone());
+            Box::pin(self.new_kms_encryption(requested, object))
         };
-        match asked {
-            WriteEncryption::Kms(asked) => by_kms(asked.clone()).await,
+        match requested {
+            WriteEncryption::Kms(requested) => with_kms(requested.clone()).await,
             // In an import, the bucket's KMS key controls access to the object, whatever encryption
             // the source used.
             WriteEncryption::BucketDefault | WriteEncryption::ServerKey
-                if of_bucket.is_some()
+                if bucket_kms.is_some()
                     && self.request.is_internal
                     && self.request.facts.is_server_copy =>
             {
-                by_kms(KmsRequest::default()).await
+                with_kms(KmsRequest::default()).await
             }
             // Backups and the audit log use a master key: recovery and requests must not depend on the key service.
-            WriteEncryption::BucketDefault if of_bucket.is_some() && !self.request.is_internal => {
-                by_kms(KmsRequest::default()).await
+            WriteEncryption::BucketDefault if bucket_kms.is_some() && !self.request.is_internal => {
+                with_kms(KmsRequest::default()).await
             }
-            WriteEncryption::ServerKey => Ok(Chosen::Server),
+            WriteEncryption::ServerKey => Ok(ChosenEncryption::Server),
             WriteEncryption::CustomerKey(_)
-                if says
+                if bucket_default
                     .as_ref()
                     .is_some_and(BucketEncryption::blocks_customer_keys) =>
             {
@@ -144,17 +144,21 @@ impl Handler {
                      bucket.",
                 ))
             }
-            WriteEncryption::CustomerKey(key) => Ok(Chosen::Customer(key.clone())),
-            WriteEncryption::BucketDefault if says.as_ref().is_some_and(|says| says.by_default) => {
-                Ok(Chosen::Server)
+            WriteEncryption::CustomerKey(key) => Ok(ChosenEncryption::Customer(key.clone())),
+            WriteEncryption::BucketDefault
+                if bucket_default
+                    .as_ref()
+                    .is_some_and(|bucket_default| bucket_default.by_default) =>
+            {
+                Ok(ChosenEncryption::Server)
             }
             WriteEncryption::BucketDefault
                 if self.compatibility.encrypts_all
                     && (!self.request.is_internal || self.request.facts.is_server_copy) =>
             {
-                Ok(Chosen::Server)
+                Ok(ChosenEncryption::Server)
             }
-            WriteEncryption::BucketDefault => Ok(Chosen::Plain),
+            WriteEncryption::BucketDefault => Ok(ChosenEncryption::Plain),
         }
     }
 
@@ -176,7 +180,7 @@ impl Handler {
         upload: &Upload,
         key: Option<&CustomerKey>,
         object: &Target<'_>,
-    ) -> Result<Chosen, S3Error> {
+    ) -> Result<ChosenEncryption, S3Error> {
         self.check_repeated_kms(kms_of(&upload.attributes))?;
         match (&upload.attributes.encryption, key) {
             (Some(StoredEncryption::Kms(stored)), None) => {
@@ -184,17 +188,17 @@ impl Handler {
                     .stored_kms_key(stored, KeyUse::Encrypt, object)
                     .boxed()
                     .await?;
-                Ok(Chosen::Kms(stored.clone(), key))
+                Ok(ChosenEncryption::Kms(stored.clone(), key))
             }
-            (None, None) => Ok(Chosen::Plain),
-            (Some(StoredEncryption::ServerKey), None) => Ok(Chosen::Server),
+            (None, None) => Ok(ChosenEncryption::Plain),
+            (Some(StoredEncryption::ServerKey), None) => Ok(ChosenEncryption::Server),
             (None, Some(_)) => Err(S3Error::invalid_request(
                 "The multipart upload initiate did not request encryption. Please resend the \
                  request without sending encryption parameters.",
             )),
             (Some(StoredEncryption::CustomerKey { salt, code }), Some(key)) => {
                 if key.is_of(&verifier(salt, code)) {
-                    Ok(Chosen::Customer(key.clone()))
+                    Ok(ChosenEncryption::Customer(key.clone()))
                 } else {
                     Err(S3Error::invalid_request(
                         "The provided encryption parameters did not match the ones used originally.",
@@ -216,7 +220,7 @@ impl Handler {
         &self,
         stored: &KmsEncryption,
         object: &Target<'_>,
-    ) -> Result<Chosen, S3Error> {
+    ) -> Result<ChosenEncryption, S3Error> {
         let (key_id, context) = (Some(stored.key_id.clone()), stored.context.clone());
         self.new_kms_encryption(KmsRequest { key_id, context }, object)
             .boxed()
@@ -245,33 +249,37 @@ impl Handler {
     }
 
     /// Fails an SSE-S3 write before its body is read if no master key is currently usable.
-    pub(super) fn check_wrapping(&self, chosen: &Chosen) -> Result<(), S3Error> {
+    pub(super) fn check_wrapping(&self, chosen: &ChosenEncryption) -> Result<(), S3Error> {
         match chosen {
-            Chosen::Server => self
+            ChosenEncryption::Server => self
                 .keyring
                 .wrapping_objects()
                 .map(drop)
                 .map_err(no_wrapping_key),
-            Chosen::Plain | Chosen::Customer(_) | Chosen::Kms(..) => Ok(()),
+            ChosenEncryption::Plain | ChosenEncryption::Customer(_) | ChosenEncryption::Kms(..) => {
+                Ok(())
+            }
         }
     }
 
     /// Wraps the data key of a blob that is about to be published.
     pub(super) fn seal(
         &self,
-        chosen: &Chosen,
+        chosen: &ChosenEncryption,
         blob: BlobId,
         key: &DataKey,
         content_len: u64,
     ) -> Result<Option<Seal>, S3Error> {
         let (master_key, wrapped_key) = match chosen {
-            Chosen::Plain => return Ok(None),
-            Chosen::Server => {
+            ChosenEncryption::Plain => return Ok(None),
+            ChosenEncryption::Server => {
                 let wrapped = self.keyring.wrap(blob.as_bytes(), key);
                 let (id, wrapped) = wrapped.map_err(no_wrapping_key)?;
                 (Some(id.as_str().to_owned()), wrapped)
             }
-            Chosen::Customer(by) | Chosen::Kms(_, by) => (None, by.wrap(blob.as_bytes(), key)),
+            ChosenEncryption::Customer(wrapping_key) | ChosenEncryption::Kms(_, wrapping_key) => {
+                (None, wrapping_key.wrap(blob.as_bytes(), key))
+            }
         };
         Ok(Some(Seal {
             master_key,
@@ -286,14 +294,14 @@ impl Handler {
         blob: BlobId,
         seal: &Seal,
         customer: Option<&CustomerKey>,
-    ) -> Result<DataKey, Unopened> {
+    ) -> Result<DataKey, UnwrapKeyError> {
         let (id, wrapped) = (blob.as_bytes(), &seal.wrapped_key);
         let opened = match (&seal.master_key, customer) {
             (Some(master), _) => self.keyring.unwrap(master, id, wrapped)?,
             (None, Some(key)) => key.unwrap(id, wrapped),
             (None, None) => Err(UnwrapError),
         };
-        opened.map_err(|UnwrapError| Unopened::Row(blob))
+        opened.map_err(|UnwrapError| UnwrapKeyError::Row(blob))
     }
 
     pub(super) async fn put_bucket_encryption(
@@ -357,7 +365,7 @@ fn no_wrapping_key(error: NoWrappingKey) -> S3Error {
 
 /// Why a blob's data key could not be unwrapped.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unopened {
+pub(super) enum UnwrapKeyError {
     /// A master key is missing. An operator must restore it.
     #[error(transparent)]
     MasterKey(#[from] UnknownMasterKey),

@@ -281,7 +281,7 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
             S3Error::new(ErrorCode::SlowDown).because(busy),
         ),
         PutError::TooFewDrives(few) => {
-            let words = if few.full > 0 {
+            let message = if few.full > 0 {
                 store_is_full(few.full)
             } else if few.eligible >= few.needed {
                 unprotected(few.layout, few.protect)
@@ -297,12 +297,12 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
                     few.eligible
                 )
             };
-            (PutFailure::Quorum, drives_failed(words).because(few))
+            (PutFailure::Quorum, drives_failed(message).because(few))
         }
         PutError::Quorum(lost) => {
             let reasons = lost.reasons.iter();
             let full = reasons.filter(|it| it.reason.contains(Drive::FULL)).count();
-            let words = if full > 0 && lost.durable + full >= lost.needed {
+            let message = if full > 0 && lost.durable + full >= lost.needed {
                 store_is_full(full)
             } else if lost.durable >= lost.needed {
                 unprotected(lost.layout, lost.protect)
@@ -312,10 +312,10 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
                     lost.layout, lost.needed, lost.durable
                 )
             };
-            (PutFailure::Quorum, drives_failed(words).because(lost))
+            (PutFailure::Quorum, drives_failed(message).because(lost))
         }
-        wrong @ (PutError::Empty | PutError::Layout(_)) => {
-            (PutFailure::Internal, S3Error::internal(wrong))
+        bug @ (PutError::Empty | PutError::Layout(_)) => {
+            (PutFailure::Internal, S3Error::internal(bug))
         }
     }
 }
@@ -341,8 +341,8 @@ fn unprotected(layout: Layout, protect: FailureDomain) -> String {
     )
 }
 
-fn drives_failed(words: String) -> S3Error {
-    S3Error::message(ErrorCode::ServiceUnavailable, words)
+fn drives_failed(message: String) -> S3Error {
+    S3Error::message(ErrorCode::ServiceUnavailable, message)
 }
 
 /// Converts a failed data read to an S3 error.
@@ -353,7 +353,7 @@ pub(super) fn get_error(error: GetError) -> S3Error {
             "The object is unavailable: {need} fragments are needed, and {have} are readable."
         ))
         .because(error),
-        wrong @ (GetError::Range { .. } | GetError::Placement(_)) => S3Error::internal(wrong),
+        bug @ (GetError::Range { .. } | GetError::Placement(_)) => S3Error::internal(bug),
     }
 }
 
@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn a_write_that_is_refused_says_what_is_missing() {
-        let words = |eligible, full| {
+        let message = |eligible, full| {
             let few = holdfast_erasure::TooFewDrives {
                 class: holdfast_types::DriveClass::DEFAULT,
                 layout: "4+2".parse().unwrap(),
@@ -395,8 +395,8 @@ mod tests {
             (8, 0, "the loss of any one zone"),
             (3, 0, "needs 5, and 3 are available"),
         ] {
-            let words = words(eligible, full);
-            assert!(words.contains(said), "{words}");
+            let message = message(eligible, full);
+            assert!(message.contains(said), "{message}");
         }
     }
 }

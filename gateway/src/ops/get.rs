@@ -40,16 +40,16 @@ use self::arrivals::Arrivals;
 pub(super) use self::maps::Maps;
 use self::upcoming::{Rest, Upcoming};
 use super::Handler;
-use super::encryption::Unopened;
+use super::encryption::UnwrapKeyError;
 use super::error::{Target, corrupt, get_error, unavailable_in};
 use demand::CountedDownload;
-use verify::whole;
+use verify::verify_whole_object;
 use version::{LOOKUPS, View, kept_changing};
 
 /// Length of the range whose slices one query loads, either before the first block (if its slice is
 /// not known yet) or for [`Arrivals`]. With parts of 5 MiB or more, that is at most about 50 rows.
 /// A longer read uses the version's shared map.
-const STRETCH_BYTES: u64 = 256 << 20;
+const SLICE_QUERY_BYTES: u64 = 256 << 20;
 
 impl Handler {
     pub(super) async fn get_object(
@@ -58,7 +58,7 @@ impl Handler {
     ) -> Result<GetObjectOutput, S3Error> {
         for _ in 0..LOOKUPS {
             let mut start = self.start_read();
-            let (mut found, view) = self.look(input, first_byte(input.select)).await?;
+            let (mut found, view) = self.prepare_read(input, first_byte(input.select)).await?;
             self.check_region(&found.bucket)?;
             start.first = found.first.take();
             let bucket = self.request.bucket_named(&input.bucket);
@@ -74,7 +74,7 @@ impl Handler {
                     let (bucket, key) = (input.bucket.as_str(), input.key.as_str());
                     let version = &found.version.version_id.0;
                     let object = format!("version {version} of {bucket}/{key}");
-                    whole(&found.version, object, body).await?
+                    verify_whole_object(&found.version, object, body).await?
                 } else {
                     body
                 };
@@ -88,8 +88,8 @@ impl Handler {
     }
 
     /// Registers a read. Must be called before the location of its data is looked up.
-    pub(super) fn start_read(&self) -> Start {
-        Start {
+    pub(super) fn start_read(&self) -> ReadStart {
+        ReadStart {
             reader: self.blobs.readers().begin(),
             first: None,
             counted: None,
@@ -100,7 +100,7 @@ impl Handler {
     /// `key` is the SSE-C or SSE-KMS key, if the version needs one.
     pub(super) async fn open(
         &self,
-        start: Start,
+        start: ReadStart,
         version: &Version,
         range: Range<u64>,
         key: Option<&CustomerKey>,
@@ -130,34 +130,34 @@ impl Handler {
     #[tracing::instrument(name = "open", level = "debug", skip_all, fields(?range))]
     async fn open_located(
         &self,
-        Start {
+        ReadStart {
             reader,
             first,
             counted,
-        }: Start,
+        }: ReadStart,
         version: &Version,
         range: Range<u64>,
         key: Option<&CustomerKey>,
     ) -> Result<Option<(ByteStream, Region)>, Failure> {
         reader.set_version(version.uid.as_u128());
-        let own = self.metadata.region();
+        let own_region = self.metadata.region();
         if range.is_empty() {
-            return Ok(Some((stream::empty().boxed(), own.clone())));
+            return Ok(Some((stream::empty().boxed(), own_region.clone())));
         }
         if version.is_at_source() {
             let body = self.read_at_source(version, range).boxed().await;
             return Ok(body
                 .map_err(Failure::Source)?
-                .map(|body| (body, own.clone())));
+                .map(|body| (body, own_region.clone())));
         }
         let has_first =
             |slice: &LocatedSlice| (slice.start..slice.start + slice.len).contains(&range.start);
         let slices = match first.filter(has_first) {
             Some(first) => vec![first],
             None => {
-                let stretch = range.start.saturating_add(STRETCH_BYTES);
-                let stretch = range.start..range.end.min(stretch);
-                self.metadata.slices(version.uid, stretch).boxed().await?
+                let queried = range.start.saturating_add(SLICE_QUERY_BYTES);
+                let queried = range.start..range.end.min(queried);
+                self.metadata.slices(version.uid, queried).boxed().await?
             }
         };
         let Some(mapped) = slices.last().map(|slice| slice.start + slice.len) else {
@@ -167,7 +167,7 @@ impl Handler {
         let last_known = last_known.cloned().map(Box::new);
         // The stream moves its state for each block, so the state is boxed. Rare steps are boxed to
         // keep the futures small.
-        let mut reading = Box::new(Reading::new(self, version, range.clone(), slices, key));
+        let mut reading = Box::new(ReadState::new(self, version, range.clone(), slices, key));
         reading.counted = counted;
         let rest = async {
             match &last_known {
@@ -185,7 +185,7 @@ impl Handler {
         };
         let current = reading.current.as_ref();
         let region = current
-            .map_or(own, |it| &it.slice.blob.placement.region)
+            .map_or(own_region, |it| &it.slice.blob.placement.region)
             .clone();
         let later = stream::unfold(Some(reading), |reading| async move {
             let mut reading = reading?;
@@ -195,7 +195,7 @@ impl Handler {
                 Err(failure) => {
                     let id = &reading.gateway.request.id;
                     tracing::warn!(%id, %failure, at = reading.at, "a read failed partway through the object");
-                    Some((Err(failure.in_the_middle()), None))
+                    Some((Err(failure.into_body_error()), None))
                 }
             }
         });
@@ -222,7 +222,7 @@ impl Handler {
         end: u64,
     ) -> Result<Option<Rest>, Failure> {
         let range = known.start + known.len..end;
-        if range.end - range.start > STRETCH_BYTES {
+        if range.end - range.start > SLICE_QUERY_BYTES {
             match self.maps.get(self, version, known).await {
                 // The unreadable slice may be outside the range.
                 Err(Failure::Metadata(MetadataError::Lost | MetadataError::Corrupt(_))) => {}
@@ -253,7 +253,7 @@ fn first_byte(select: Select) -> Option<i64> {
 }
 
 /// A registered read. Data that is deleted from now on stays on the drives until the read ends.
-pub(super) struct Start {
+pub(super) struct ReadStart {
     reader: Reader,
     /// The slice that contains the first byte, if known.
     first: Option<LocatedSlice>,
@@ -262,12 +262,12 @@ pub(super) struct Start {
 }
 
 /// The state of a read in progress: its upcoming slices and the blob that is being read.
-struct Reading {
+struct ReadState {
     gateway: Handler,
     version: uuid::Uuid,
     customer_key: Option<CustomerKey>,
     slices: Upcoming,
-    current: Option<Current>,
+    current: Option<CurrentSlice>,
     arrivals: Arrivals,
     counted: Option<CountedDownload>,
     /// Object offset at which the read began.
@@ -278,14 +278,14 @@ struct Reading {
 }
 
 /// The slice that is being read.
-struct Current {
+struct CurrentSlice {
     bytes: BlobBytes,
     slice: LocatedSlice,
     /// Object offset at which reading this slice ends.
     end: u64,
-    looked_again: PlacementReloaded,
+    reloaded: PlacementReloaded,
     /// Regions in which reading this slice has failed.
-    given_up: Vec<Region>,
+    failed_regions: Vec<Region>,
 }
 
 /// A blob's byte stream, which is decrypted if the blob is encrypted.
@@ -310,7 +310,7 @@ enum PlacementReloaded {
     Yes,
 }
 
-impl Reading {
+impl ReadState {
     fn new(
         gateway: &Handler,
         version: &Version,
@@ -345,7 +345,7 @@ impl Reading {
                     counted.count(&slice, end.saturating_sub(self.at));
                 }
                 match self.begin(slice, PlacementReloaded::No) {
-                    Err(Failure::Key(Unopened::MasterKey(_))) => {
+                    Err(Failure::Key(UnwrapKeyError::MasterKey(_))) => {
                         self.begin_rewrapped().boxed().await?
                     }
                     begun => begun?,
@@ -361,10 +361,10 @@ impl Reading {
                     self.at += bytes.len() as u64;
                     // Allow another reload, because a blob may move several times during a slow
                     // download.
-                    current.looked_again = PlacementReloaded::No;
+                    current.reloaded = PlacementReloaded::No;
                     return Ok(Some(bytes));
                 }
-                Some(Err(OpenError::Source(error))) => self.look_again(error).boxed().await?,
+                Some(Err(OpenError::Source(error))) => self.fail_over(error).boxed().await?,
                 Some(Err(OpenError::Tampered(tampered))) => return Err(tampered.into()),
                 None if self.at == current.end => self.current = None,
                 None => return Err(Failure::Hole { at: self.at }),
@@ -376,33 +376,31 @@ impl Reading {
     /// Switches to this region's copies once they exist.
     fn use_arrived_copies(&mut self) {
         let metadata = &self.gateway.metadata;
-        let own = metadata.region();
+        let own_region = metadata.region();
         // A local copy that could not be read is not tried again.
-        let is_far = |it: &Current| {
-            self.at < it.end && it.slice.blob.placement.region != *own && !it.given_up.contains(own)
+        let is_remote = |it: &CurrentSlice| {
+            self.at < it.end
+                && it.slice.blob.placement.region != *own_region
+                && !it.failed_regions.contains(own_region)
         };
         for slice in self.arrivals.take(metadata, self.at) {
-            let is_current = |it: &mut Current| it.slice.start == slice.start && is_far(it);
+            let is_current = |it: &mut CurrentSlice| it.slice.start == slice.start && is_remote(it);
             match self.current.take_if(is_current) {
                 Some(_) => self.slices.resume(slice),
                 None => self.slices.replace(&self.gateway, slice),
             }
         }
         if self.arrivals.is_due(self.at) {
-            let first_far = match self.current.as_ref().is_some_and(is_far) {
+            let first_remote = match self.current.as_ref().is_some_and(is_remote) {
                 true => Some(self.at),
-                false => self.slices.first_outside(own),
+                false => self.slices.first_outside(own_region),
             };
-            let rest = first_far.map(|start| start..self.end);
+            let rest = first_remote.map(|start| start..self.end);
             self.arrivals.look_up(metadata, self.version, rest);
         }
     }
 
-    fn begin(
-        &mut self,
-        slice: LocatedSlice,
-        looked_again: PlacementReloaded,
-    ) -> Result<(), Failure> {
+    fn begin(&mut self, slice: LocatedSlice, reloaded: PlacementReloaded) -> Result<(), Failure> {
         let slice_end = slice.start + slice.len;
         if !(slice.start..slice_end).contains(&self.at) {
             return Err(Failure::Hole { at: self.at });
@@ -435,12 +433,12 @@ impl Reading {
                 BlobBytes::Sealed(Box::new(open.ok_or(Failure::Hole { at: self.at })?))
             }
         };
-        self.current = Some(Current {
+        self.current = Some(CurrentSlice {
             bytes,
             slice,
             end,
-            looked_again,
-            given_up: Vec::new(),
+            reloaded,
+            failed_regions: Vec::new(),
         });
         Ok(())
     }
@@ -462,7 +460,7 @@ impl Reading {
 
     /// Reloads the placement after a read error. If the blob has moved, the read continues at the
     /// new location. Otherwise it continues in the nearest other region that has the blob.
-    async fn look_again(&mut self, error: GetError) -> Result<(), Failure> {
+    async fn fail_over(&mut self, error: GetError) -> Result<(), Failure> {
         let Some(current) = self.current.take() else {
             return Err(error.into());
         };
@@ -471,32 +469,34 @@ impl Reading {
         }
         let metadata = &self.gateway.metadata;
         let slices = metadata.slices(self.version, self.at..self.at + 1).await?;
-        let placed = current.slice.blob.clone();
+        let failed_location = current.slice.blob.clone();
         // A replaced version has no slices, but its blobs stay until this read ends.
         let slice = slices.into_iter().next().unwrap_or(current.slice);
-        let mut places = metadata.everywhere(slice.blob.blob).await?;
-        let region = &placed.placement.region;
-        let in_region = places.iter().find(|it| it.placement.region == *region);
-        if current.looked_again == PlacementReloaded::No
-            && let Some(blob) = in_region.filter(|it| **it != placed).cloned()
+        let mut locations = metadata.everywhere(slice.blob.blob).await?;
+        let region = &failed_location.placement.region;
+        let in_region = locations.iter().find(|it| it.placement.region == *region);
+        if current.reloaded == PlacementReloaded::No
+            && let Some(blob) = in_region.filter(|it| **it != failed_location).cloned()
         {
             return self.begin(LocatedSlice { blob, ..slice }, PlacementReloaded::Yes);
         }
-        let mut given_up = current.given_up;
-        given_up.push(placed.placement.region);
-        places.retain(|it| !given_up.contains(&it.placement.region));
-        self.gateway.blobs.sort_nearest_first(&mut places);
-        let Some(blob) = places.into_iter().next() else {
+        let mut failed_regions = current.failed_regions;
+        failed_regions.push(failed_location.placement.region);
+        locations.retain(|it| !failed_regions.contains(&it.placement.region));
+        self.gateway.blobs.sort_nearest_first(&mut locations);
+        let Some(blob) = locations.into_iter().next() else {
             let has_regions = self.gateway.blobs.region_count() > 1;
             return Err(match error {
-                GetError::Unavailable { .. } if has_regions => Failure::Regions(given_up, error),
+                GetError::Unavailable { .. } if has_regions => {
+                    Failure::Regions(failed_regions, error)
+                }
                 _ => error.into(),
             });
         };
         tracing::debug!(region = %blob.placement.region, "continuing a read from another region: {error}");
         self.begin(LocatedSlice { blob, ..slice }, PlacementReloaded::Yes)?;
         if let Some(current) = &mut self.current {
-            current.given_up = given_up;
+            current.failed_regions = failed_regions;
         }
         Ok(())
     }
@@ -517,7 +517,7 @@ pub(super) enum Failure {
     Metadata(#[from] MetadataError),
     /// A blob's data key can't be unwrapped.
     #[error(transparent)]
-    Key(#[from] Unopened),
+    Key(#[from] UnwrapKeyError),
     /// A blob fails authentication on decryption, although its fragments are intact.
     #[error(transparent)]
     Tampered(#[from] Tampered),
@@ -540,13 +540,13 @@ impl Failure {
             Self::Regions(regions, error) => unavailable_in(&regions).because(error),
             Self::Metadata(error) => target.error(error),
             Self::Source(error) => error,
-            wrong @ (Self::Key(_) | Self::Tampered(_) | Self::Hole { .. }) => corrupt(wrong),
+            bug @ (Self::Key(_) | Self::Tampered(_) | Self::Hole { .. }) => corrupt(bug),
         }
     }
 
     /// Converts the failure to an error in the body stream. The client sees only a closed
     /// connection.
-    fn in_the_middle(self) -> S3Error {
+    fn into_body_error(self) -> S3Error {
         match self {
             Self::Bytes(error) => get_error(error),
             Self::Regions(regions, error) => unavailable_in(&regions).because(error),

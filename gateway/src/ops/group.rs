@@ -56,12 +56,15 @@ impl Handler {
         }
         let mut awaited = None;
         if group.state == GroupState::Open || self.commit != CommitMode::Async {
-            let mut promises = self.promises(&input.bucket, &bucket, &group.writes).await?;
-            if !promises.is_empty() || self.commit != CommitMode::Async {
+            let mut requirements = self
+                .commit_requirements(&input.bucket, &bucket, &group.writes)
+                .await?;
+            if !requirements.is_empty() || self.commit != CommitMode::Async {
                 awaited = Some(group.writes.iter().map(|write| write.uid).collect());
             }
-            promises.retain(|promise| !promise.is_kept_by(&group.durable_in));
-            self.await_requirements(promises, &bucket, target).await?;
+            requirements.retain(|requirement| !requirement.is_kept_by(&group.durable_in));
+            self.await_requirements(requirements, &bucket, target)
+                .await?;
         }
         let commit = CommitGroup {
             op: OpId::generate(),
@@ -98,13 +101,13 @@ impl Handler {
 
     /// Returns the replication that the commit mode requires. Each write met its requirement when
     /// it was staged, but the current policy or this request may require more.
-    async fn promises(
+    async fn commit_requirements(
         &self,
         name: &BucketName,
         bucket: &Bucket,
         writes: &[GroupWrite],
     ) -> Result<Vec<CommitRequirement>, S3Error> {
-        let (mut policies, mut promises) = (HashMap::new(), Vec::new());
+        let (mut policies, mut requirements) = (HashMap::new(), Vec::new());
         for write in writes.iter().filter(|write| write.size > 0) {
             let class = &write.attributes.storage_class;
             if !policies.contains_key(class) {
@@ -113,9 +116,10 @@ impl Handler {
             }
             let object = Candidate::new(&write.key, &write.attributes, write.size);
             let plan = self.plan(policies[class].clone(), bucket, &object)?;
-            promises.extend(plan.promise(StoredBytes::Version(write.uid), self.metadata.region()));
+            requirements
+                .extend(plan.requirement(StoredBytes::Version(write.uid), self.metadata.region()));
         }
-        Ok(promises)
+        Ok(requirements)
     }
 }
 

@@ -94,10 +94,12 @@ impl Handler {
 
     /// Stops further commits once `disconnected` is cancelled. Once the request has stalled, also
     /// keeps it from overwriting a later write.
-    pub(super) fn abandon_when(&mut self, left: CancellationToken) {
-        self.gateway.metadata =
-            self.metadata
-                .for_request(self.request.caller(), left, self.request.timer.clone());
+    pub(super) fn abandon_when(&mut self, disconnected: CancellationToken) {
+        self.gateway.metadata = self.metadata.for_request(
+            self.request.caller(),
+            disconnected,
+            self.request.timer.clone(),
+        );
     }
 
     /// Returns a clone whose blob reads count as one download.

@@ -24,7 +24,7 @@ use super::{Gateway, Handler, convert};
 use overlay::KeyWrite;
 
 /// Number of keys of one DeleteObjects request that are imported concurrently.
-const KEYS_AT_ONCE: usize = 8;
+const CONCURRENT_KEYS: usize = 8;
 
 /// The state that must be imported before a client writes to a key.
 #[derive(Clone, Copy)]
@@ -140,7 +140,7 @@ impl Handler {
         let keys: Vec<_> = writes.chunk_by(|a, b| a.key() == b.key()).collect();
         let each = stream::iter(0..keys.len())
             .map(|index| self.import_key_before(name, bucket, keys[index]));
-        each.buffer_unordered(KEYS_AT_ONCE)
+        each.buffer_unordered(CONCURRENT_KEYS)
             .boxed()
             .try_collect()
             .await

@@ -126,18 +126,18 @@ fn object_page(bucket: &BucketAccess, page: ListPage) -> Result<ObjectPage, S3Er
         ListEntry::Version(version) => version.key.clone(),
         ListEntry::CommonPrefix(prefix) => prefix.clone(),
     });
-    let mut shown = ObjectPage {
+    let mut result = ObjectPage {
         objects: Vec::with_capacity(page.entries.len()),
         common_prefixes: Vec::new(),
         next: last.filter(|_| page.truncated),
     };
     for entry in page.entries {
         match entry {
-            ListEntry::Version(version) => shown.objects.push(object_entry(bucket, version)?),
-            ListEntry::CommonPrefix(prefix) => shown.common_prefixes.push(convert::text(prefix)?),
+            ListEntry::Version(version) => result.objects.push(object_entry(bucket, version)?),
+            ListEntry::CommonPrefix(prefix) => result.common_prefixes.push(convert::text(prefix)?),
         }
     }
-    Ok(shown)
+    Ok(result)
 }
 
 fn object_entry(bucket: &BucketAccess, version: Version) -> Result<ObjectEntry, S3Error> {

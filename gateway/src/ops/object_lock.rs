@@ -73,7 +73,7 @@ impl Handler {
         input: PutObjectRetentionInput,
     ) -> Result<(), S3Error> {
         if let Some(retention) = &input.retention {
-            self.check_ahead(retention)?;
+            self.check_in_future(retention)?;
         }
         let retention = input.retention.map(stored_retention);
         let change = LockChange::Retention(retention, self.bypass(input.bypass));
@@ -97,7 +97,7 @@ impl Handler {
     ) -> Result<(), S3Error> {
         let target = Target::object(&object.bucket, &object.key, object.version_id.as_ref());
         for _ in 0..LOOKUPS {
-            let version = self.lockable(object).await?;
+            let version = self.find_lockable(object).await?;
             match self.put_lock(object, version, change).await {
                 Ok(()) => return Ok(()),
                 // The version was deleted after the lookup. Look it up again.
@@ -148,14 +148,14 @@ impl Handler {
         &self,
         input: &ObjectLockInput,
     ) -> Result<ObjectLock, S3Error> {
-        match self.lockable(input).await?.lock {
+        match self.find_lockable(input).await?.lock {
             VersionLock::Known(state) => Ok(shown_state(&state)),
             VersionLock::Unreadable => Err(corrupt(Unreadable)),
         }
     }
 
     /// Looks up the requested version. Fails if the bucket does not have Object Lock.
-    async fn lockable(&self, input: &ObjectLockInput) -> Result<model::Version, S3Error> {
+    async fn find_lockable(&self, input: &ObjectLockInput) -> Result<model::Version, S3Error> {
         let bucket = self.bucket(&input.bucket).await?;
         if bucket.object_lock == BucketLock::Off {
             return Err(no_object_lock());
@@ -175,7 +175,7 @@ impl Handler {
             return Err(no_object_lock());
         }
         match &lock.retention {
-            Some(retention) => self.check_ahead(retention),
+            Some(retention) => self.check_in_future(retention),
             None => Ok(()),
         }
     }
@@ -185,11 +185,11 @@ impl Handler {
     pub(super) fn check_digest(
         &self,
         bucket: &Bucket,
-        is_asked: bool,
+        has_lock: bool,
         claims: &BodyClaims,
-        carrier: UploadKind,
+        kind: UploadKind,
     ) -> Result<(), S3Error> {
-        let is_locked = is_asked || matches!(bucket.object_lock, BucketLock::On(Some(_)));
+        let is_locked = has_lock || matches!(bucket.object_lock, BucketLock::On(Some(_)));
         if !is_locked
             || self.compatibility.minio
             || has_digest(claims)
@@ -198,7 +198,7 @@ impl Handler {
         {
             return Ok(());
         }
-        Err(S3Error::invalid_request(match carrier {
+        Err(S3Error::invalid_request(match kind {
             UploadKind::Object => {
                 "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests \
                  with Object Lock parameters"
@@ -210,7 +210,7 @@ impl Handler {
         }))
     }
 
-    fn check_ahead(&self, retention: &Retention) -> Result<(), S3Error> {
+    fn check_in_future(&self, retention: &Retention) -> Result<(), S3Error> {
         if retention.until > self.request.received {
             return Ok(());
         }
@@ -223,8 +223,8 @@ impl Handler {
 
     /// Converts the request's bypass flag. A caller without `s3:BypassGovernanceRetention` has
     /// already been rejected.
-    pub(super) const fn bypass(&self, asked: GovernanceBypass) -> Bypass {
-        match asked {
+    pub(super) const fn bypass(&self, requested: GovernanceBypass) -> Bypass {
+        match requested {
             GovernanceBypass::Asked => Bypass::Governance,
             GovernanceBypass::NotAsked => Bypass::No,
         }

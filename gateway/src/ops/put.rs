@@ -82,8 +82,9 @@ impl Handler {
         self.check_group(bucket)
             .await
             .map_err(|e| target.error(e))?;
-        let adds = WriteTarget::Object(&input.key);
-        self.check_quota(bucket, body.len, adds, target).await?;
+        let write_target = WriteTarget::Object(&input.key);
+        self.check_quota(bucket, body.len, write_target, target)
+            .await?;
 
         let Written {
             op,
@@ -137,8 +138,13 @@ impl Handler {
     pub(super) async fn commit_object(&self, put: PutObject) -> Result<Published, MetadataError> {
         match &self.mode {
             WriteMode::Direct => {
-                let place = self.among_streams(&put.bucket, &put.key);
-                Arrival::overtake(place, self.metadata.put_object(put), may_have_committed).await
+                let stream_position = self.position_among_streams(&put.bucket, &put.key);
+                Arrival::overtake(
+                    stream_position,
+                    self.metadata.put_object(put),
+                    may_have_committed,
+                )
+                .await
             }
             WriteMode::Staged(group) => self.metadata.stage_put(*group, put).await,
             WriteMode::Foreign(foreign) => {

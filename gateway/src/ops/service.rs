@@ -39,14 +39,14 @@ macro_rules! run {
     // A write runs in its own task. Dropping this future notifies that task of the disconnect.
     (write $name:ident, $self:ident, $context:ident, $method:ident($input:ident $(, $body:ident)?)) => {{
         let mut handler = Handler::for_write($self, $context, cause(OperationKind::$name)).with_replica()?;
-        let left = CancellationToken::new();
-        let _waiting = left.clone().drop_guard();
+        let disconnected = CancellationToken::new();
+        let _cancel_on_drop = disconnected.clone().drop_guard();
         // Box the future immediately. It takes many kilobytes, which each move would copy.
         let work = Box::pin(async move {
             // Not cancelled by a disconnect: this changes no content, and a long copy must finish
             // for the client's retry to succeed.
             handler.inherit($input.changed_keys()).await?;
-            handler.abandon_when(left);
+            handler.abandon_when(disconnected);
             handler.$method($input $(, $body)?).await
         });
         $self.run_to_completion(work).await

@@ -37,7 +37,7 @@ use holdfast_s3::route::Route;
 
 use super::{Gateway, Handler};
 use crate::access::{self, Facts};
-use crate::pipeline::dispatch::{Asked, dispatch};
+use crate::pipeline::dispatch::{Invocation, dispatch};
 use crate::request::Request;
 
 /// Makes requests to one bucket on behalf of its owner, without authorization. Cheap to clone.
@@ -144,7 +144,7 @@ impl Gateway {
         access::check_server_copy(&request, route.kind)?;
         access::authorize(&request, &route.target).map_err(with_statement)?;
         dispatch(
-            Asked {
+            Invocation {
                 service: self,
                 context: &Arc::new(request),
                 body,
@@ -211,13 +211,13 @@ impl Owner {
     #[boxed]
     pub async fn run(&self, operation: Operation) -> Result<Response<ResponseBody>, S3Error> {
         self.check(operation.kind())?;
-        let asked = Asked {
+        let invocation = Invocation {
             service: &*self.handler,
             context: &self.handler.request,
             body: None,
             location: "",
         };
-        dispatch(asked, operation).await
+        dispatch(invocation, operation).await
     }
 
     /// Runs PutObject.

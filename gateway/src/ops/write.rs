@@ -31,7 +31,7 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Region};
 
 use self::plan::WritePlan;
 use super::Handler;
-use super::encryption::Chosen;
+use super::encryption::ChosenEncryption;
 use super::error::{commit_failure, corrupt, put_error, unavailable};
 use crate::metrics::PutFailure;
 use crate::outcomes::RegionFailed;
@@ -107,7 +107,7 @@ impl Handler {
         &self,
         plan: &WritePlan,
         body: ObjectBody,
-        chosen: &Chosen,
+        chosen: &ChosenEncryption,
     ) -> Result<Written, S3Error> {
         let written = match self.wait_for_metadata().await {
             Ok(()) => self.write_body(plan, body, chosen).await,
@@ -139,7 +139,7 @@ impl Handler {
         &self,
         plan: &WritePlan,
         body: ObjectBody,
-        chosen: &Chosen,
+        chosen: &ChosenEncryption,
     ) -> Result<Written, (PutFailure, S3Error)> {
         let ObjectBody {
             len,
@@ -227,11 +227,11 @@ impl Handler {
         let (blob, here) = (BlobId::generate(), self.metadata.region());
         let in_region = |region: &Region| PutSpec::new(blob, len, policy.scheme_in(region, len));
         let own = in_region(here);
-        let (mut others, least) = plan.awaited(here);
-        if least == 0 {
+        let (mut others, required_count) = plan.awaited_regions(here);
+        if required_count == 0 {
             return match self.blobs.put(own, body).await {
                 Ok(receipt) => Ok((receipt, Vec::new())),
-                Err(error) => Err(self.give_up(error, &[])),
+                Err(error) => Err(self.clean_up_failed_put(error, &[])),
             };
         }
         // Prefer regions that can accept the write now, and among those the nearest.
@@ -239,14 +239,14 @@ impl Handler {
             let is_unable = self.blobs.choose(&in_region(region)).is_err();
             (is_unable, self.blobs.round_trip(region))
         });
-        let others = others.iter().take(least).map(in_region);
+        let others = others.iter().take(required_count).map(in_region);
         let specs = std::iter::once(own).chain(others).collect();
         match self.blobs.put_together(specs, body).await {
             Ok(mut receipts) => {
                 let others = receipts.split_off(1);
                 match receipts.pop() {
                     Some(receipt) => Ok((receipt, others)),
-                    None => Err(self.give_up(PutError::Empty, &others)),
+                    None => Err(self.clean_up_failed_put(PutError::Empty, &others)),
                 }
             }
             Err(MultiRegionPutError {
@@ -254,11 +254,11 @@ impl Handler {
                 error,
                 left,
             }) => {
-                let is_elsewhere = region != *here && !is_of_body(&error);
-                let why = error.to_string();
-                let (failure, error) = self.give_up(error, &left);
-                match is_elsewhere {
-                    true => Err((failure, not_in(&region, &why))),
+                let is_other_region = region != *here && !is_client_side(&error);
+                let cause = error.to_string();
+                let (failure, error) = self.clean_up_failed_put(error, &left);
+                match is_other_region {
+                    true => Err((failure, region_unavailable(&region, &cause))),
                     false => Err((failure, error)),
                 }
             }
@@ -266,7 +266,11 @@ impl Handler {
     }
 
     /// Discards the fragments that a failed write left behind, and converts its error.
-    fn give_up(&self, error: PutError<S3Error>, left: &[Receipt]) -> (PutFailure, S3Error) {
+    fn clean_up_failed_put(
+        &self,
+        error: PutError<S3Error>,
+        left: &[Receipt],
+    ) -> (PutFailure, S3Error) {
         let lost = match &error {
             PutError::Quorum(lost) => Unpublished::left_by(lost),
             _ => None,
@@ -324,7 +328,7 @@ impl Handler {
     }
 }
 
-const fn is_of_body(error: &PutError<S3Error>) -> bool {
+const fn is_client_side(error: &PutError<S3Error>) -> bool {
     matches!(
         error,
         PutError::Body(_) | PutError::LengthMismatch { .. } | PutError::Busy(_)
@@ -333,7 +337,7 @@ const fn is_of_body(error: &PutError<S3Error>) -> bool {
 
 /// Returns the 503 error for a required region that is unavailable. `cause` names drives and hosts,
 /// so it goes only to the log.
-fn not_in(region: &Region, cause: &str) -> S3Error {
+fn region_unavailable(region: &Region, cause: &str) -> S3Error {
     let message = format!(
         "Region {region} is unavailable for writes, and the commit mode requires a copy there. Please retry later."
     );

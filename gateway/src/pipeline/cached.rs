@@ -134,7 +134,7 @@ async fn check_hold(
 impl Pipeline {
     /// Runs [`Pipeline::run_operation`] against the leader, on a cached context if the operation
     /// allows it.
-    pub(super) async fn answer_from_leader(
+    pub(super) async fn run_on_leader(
         &self,
         head: &Parts,
         addressing: &Addressing,
@@ -150,8 +150,8 @@ impl Pipeline {
         {
             Box::pin(check_hold(store.leader(), head, kind, REFUSED)).await?;
         }
-        let answer = self
-            .answer_in_context(head, addressing, route, body, id, plan)
+        let result = self
+            .run_with_cached_context(head, addressing, route, body, id, plan)
             .await;
         // The request may have waited through a failover.
         if let Some(store) = &self.local_store
@@ -159,10 +159,10 @@ impl Pipeline {
         {
             Box::pin(check_hold(store.leader(), head, kind, FAILED_OVER)).await?;
         }
-        answer
+        result
     }
 
-    async fn answer_in_context(
+    async fn run_with_cached_context(
         &self,
         head: &Parts,
         addressing: &Addressing,

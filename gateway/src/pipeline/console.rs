@@ -67,7 +67,7 @@ impl Pipeline {
             }
             _ => is_local.then(|| console.to_string()),
         };
-        let place = match authority {
+        let hint = match authority {
             Some(authority) => {
                 let url = format!("{}://{}/console/", scheme.as_str(), escape(authority));
                 format!("The web console is at <a href=\"{url}\">{url}</a>.")
@@ -87,7 +87,7 @@ impl Pipeline {
         *response.body_mut() = full(format!(
             "<!DOCTYPE html>\n<html lang=\"en\"><meta name=\"color-scheme\" content=\"light dark\">\
              <meta name=\"viewport\" content=\"width=device-width\"><title>Holdfast</title>\n\
-             <h1>Holdfast</h1>\n<p>This address is for S3 clients. {place}</p></html>\n"
+             <h1>Holdfast</h1>\n<p>This address is for S3 clients. {hint}</p></html>\n"
         ));
         Some(response)
     }

@@ -23,7 +23,7 @@ use crate::pipeline::service::{RequestContext, S3Service};
 type OperationResult = Result<Response<ResponseBody>, S3Error>;
 
 /// Everything that dispatch needs besides the operation's own input.
-pub struct Asked<'a> {
+pub struct Invocation<'a> {
     /// The store.
     pub service: &'a dyn S3Service,
     /// The request's context, including the caller.
@@ -34,7 +34,7 @@ pub struct Asked<'a> {
     pub location: &'a str,
 }
 
-impl Asked<'_> {
+impl Invocation<'_> {
     /// Takes the body. The pipeline always provides one for the operations that call this.
     fn body(&mut self) -> Result<ObjectBody, S3Error> {
         let body = self.body.take();
@@ -83,12 +83,12 @@ macro_rules! dispatch {
         ///
         /// # Errors
         /// The store's error.
-        pub async fn dispatch(mut asked: Asked<'_>, operation: Operation) -> OperationResult {
+        pub async fn dispatch(mut invocation: Invocation<'_>, operation: Operation) -> OperationResult {
             match operation {
                 $(Operation::$name(input) => {
-                    answer!(asked, input, $run $method($($body)?) $(=> $answer)?)
+                    answer!(invocation, input, $run $method($($body)?) $(=> $answer)?)
                 })*
-                $(Operation::$other(input) => $function(asked, input, $($argument)?).await,)*
+                $(Operation::$other(input) => $function(invocation, input, $($argument)?).await,)*
             }
         }
     };
@@ -119,19 +119,20 @@ fn no_content<O>(_: &O) -> Response<ResponseBody> {
     response::bare(StatusCode::NO_CONTENT)
 }
 
-async fn post_object(mut asked: Asked<'_>, input: PostObjectInput) -> OperationResult {
-    let body = asked.body()?;
-    let put = asked
+async fn post_object(mut invocation: Invocation<'_>, input: PostObjectInput) -> OperationResult {
+    let body = invocation.body()?;
+    let put = invocation
         .service
-        .post_object(asked.context, input.put.clone(), body);
-    Ok(post::post_object(&input, &put.await?, asked.location))
+        .post_object(invocation.context, input.put.clone(), body);
+    Ok(post::post_object(&input, &put.await?, invocation.location))
 }
 
 /// Runs HeadBucket. If a link sends the replica header, also reports whether the bucket accepts
 /// replicas.
-async fn head_bucket(asked: Asked<'_>, input: HeadBucketInput) -> OperationResult {
-    let request = asked.context;
-    let mut response = response::head_bucket(&asked.service.head_bucket(request, input).await?);
+async fn head_bucket(invocation: Invocation<'_>, input: HeadBucketInput) -> OperationResult {
+    let request = invocation.context;
+    let mut response =
+        response::head_bucket(&invocation.service.head_bucket(request, input).await?);
     let is_versioned = request
         .bucket
         .as_ref()
@@ -149,89 +150,120 @@ async fn head_bucket(asked: Asked<'_>, input: HeadBucketInput) -> OperationResul
     Ok(response)
 }
 
-async fn delete_objects(asked: Asked<'_>, input: DeleteObjectsInput) -> OperationResult {
+async fn delete_objects(invocation: Invocation<'_>, input: DeleteObjectsInput) -> OperationResult {
     let quiet = input.quiet;
-    let deleted = asked.service.delete_objects(asked.context, input).await?;
+    let deleted = invocation
+        .service
+        .delete_objects(invocation.context, input)
+        .await?;
     Ok(response::delete_objects(&deleted, quiet))
 }
 
 async fn complete_multipart_upload(
-    asked: Asked<'_>,
+    invocation: Invocation<'_>,
     input: CompleteMultipartUploadInput,
 ) -> OperationResult {
-    let completed = asked
+    let completed = invocation
         .service
-        .complete_multipart_upload(asked.context, input)
+        .complete_multipart_upload(invocation.context, input)
         .await?;
     Ok(response::complete_multipart_upload(
         &completed,
-        asked.location,
+        invocation.location,
     ))
 }
 
-async fn put_bucket_lifecycle(asked: Asked<'_>, input: PutBucketLifecycleInput) -> OperationResult {
+async fn put_bucket_lifecycle(
+    invocation: Invocation<'_>,
+    input: PutBucketLifecycleInput,
+) -> OperationResult {
     let minimum = input.configuration.transition_minimum;
-    let stored = asked.service.put_bucket_lifecycle(asked.context, input);
+    let stored = invocation
+        .service
+        .put_bucket_lifecycle(invocation.context, input);
     let warnings = stored.await?;
     let mut response = response::put_lifecycle(minimum);
     response::add_warning_headers(response.headers_mut(), &warnings.0);
     Ok(response)
 }
 
-async fn put_object_tagging(asked: Asked<'_>, input: PutObjectTaggingInput) -> OperationResult {
-    let tagged = asked.service.put_object_tagging(asked.context, input).await;
-    let tagged = tagged.map_err(a_marker_has_no_tags)?;
+async fn put_object_tagging(
+    invocation: Invocation<'_>,
+    input: PutObjectTaggingInput,
+) -> OperationResult {
+    let tagged = invocation
+        .service
+        .put_object_tagging(invocation.context, input)
+        .await;
+    let tagged = tagged.map_err(refuse_tags_of_marker)?;
     Ok(response::put_object_tagging(&tagged))
 }
 
-async fn get_object_tagging(asked: Asked<'_>, input: ObjectTaggingInput) -> OperationResult {
-    let tagged = asked.service.get_object_tagging(asked.context, input).await;
-    let tagged = tagged.map_err(a_marker_has_no_tags)?;
+async fn get_object_tagging(
+    invocation: Invocation<'_>,
+    input: ObjectTaggingInput,
+) -> OperationResult {
+    let tagged = invocation
+        .service
+        .get_object_tagging(invocation.context, input)
+        .await;
+    let tagged = tagged.map_err(refuse_tags_of_marker)?;
     Ok(response::get_object_tagging(&tagged))
 }
 
-async fn delete_object_tagging(asked: Asked<'_>, object: ObjectTaggingInput) -> OperationResult {
+async fn delete_object_tagging(
+    invocation: Invocation<'_>,
+    object: ObjectTaggingInput,
+) -> OperationResult {
     let tags = TagSet::default();
     let input = PutObjectTaggingInput { object, tags };
-    let tagged = asked.service.put_object_tagging(asked.context, input).await;
-    let tagged = tagged.map_err(a_marker_has_no_tags)?;
+    let tagged = invocation
+        .service
+        .put_object_tagging(invocation.context, input)
+        .await;
+    let tagged = tagged.map_err(refuse_tags_of_marker)?;
     Ok(response::delete_object_tagging(&tagged))
 }
 
 /// Converts the 404 for a current delete marker into the 405 that tagging requests return.
-fn a_marker_has_no_tags(error: S3Error) -> S3Error {
-    let of_marker: Vec<_> = error.headers().cloned().collect();
-    let is_marker = of_marker.iter().any(|(name, _)| *name == DELETE_MARKER);
+fn refuse_tags_of_marker(error: S3Error) -> S3Error {
+    let headers: Vec<_> = error.headers().cloned().collect();
+    let is_marker = headers.iter().any(|(name, _)| *name == DELETE_MARKER);
     if error.code() != ErrorCode::NoSuchKey || !is_marker {
         return error;
     }
     let error = S3Error::new(ErrorCode::MethodNotAllowed).with("ResourceType", "DeleteMarker");
-    of_marker
+    headers
         .into_iter()
         .fold(error, |error, (name, value)| error.with_header(name, value))
 }
 
 async fn get_object_lock(
-    asked: Asked<'_>,
+    invocation: Invocation<'_>,
     input: ObjectLockInput,
     write: fn(&ObjectLock) -> OperationResult,
 ) -> OperationResult {
-    write(&asked.service.get_object_lock(asked.context, input).await?)
+    write(
+        &invocation
+            .service
+            .get_object_lock(invocation.context, input)
+            .await?,
+    )
 }
 
 /// Responds to a request for a bucket configuration that is fixed or unsupported.
 async fn not_configured(
-    asked: Asked<'_>,
+    invocation: Invocation<'_>,
     input: BucketInput,
     kind: OperationKind,
 ) -> OperationResult {
     let bucket = input.bucket.clone();
-    bucket_is_there(asked.service, asked.context, input).await?;
+    check_bucket_exists(invocation.service, invocation.context, input).await?;
     response::not_configured(kind).map_err(|error| error.with("BucketName", bucket.as_str()))
 }
 
 /// Checks that the bucket exists, with the same errors as HeadBucket.
-async fn bucket_is_there(
+async fn check_bucket_exists(
     service: &dyn S3Service,
     context: &RequestContext,
     input: BucketInput,

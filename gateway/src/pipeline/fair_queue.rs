@@ -63,7 +63,7 @@ impl Work {
     }
 }
 
-pub(super) struct Turns {
+pub(super) struct FairQueue {
     cores: u32,
     callers: PerCaller<Queues>,
     /// Each request in progress holds its caller's counter.
@@ -82,13 +82,13 @@ struct Queues {
 
 /// Held while a request runs.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct QueuePermit {
     _queues: Option<Arc<Queues>>,
     permit: Option<OwnedSemaphorePermit>,
     has_time_slice: bool,
 }
 
-impl Turn {
+impl QueuePermit {
     pub(super) async fn run<T>(mut self, mut request: Pin<&mut impl Future<Output = T>>) -> T {
         if self.has_time_slice {
             match tokio::time::timeout(TIME_SLICE, request.as_mut()).await {
@@ -100,13 +100,13 @@ impl Turn {
     }
 }
 
-impl Default for Turns {
+impl Default for FairQueue {
     fn default() -> Self {
         Self::for_cores(available_parallelism().map_or(1, NonZero::get) as u32)
     }
 }
 
-impl Turns {
+impl FairQueue {
     fn for_cores(cores: u32) -> Self {
         Self {
             cores,
@@ -127,10 +127,10 @@ impl Turns {
     }
 
     /// Waits until the request may start.
-    pub(super) async fn take(&self, caller: Caller, work: Work, now_ms: u64) -> Turn {
+    pub(super) async fn take(&self, caller: Caller, work: Work, now_ms: u64) -> QueuePermit {
         let is_alone = self.is_alone(caller, now_ms);
         if is_alone && matches!(work, Work::Read | Work::Write) {
-            return Turn::default();
+            return QueuePermit::default();
         }
         let permits = || Arc::new(Semaphore::new(PERMITS as usize));
         let queues = self.callers.get(caller, || Queues {
@@ -167,7 +167,7 @@ impl Turns {
             let _start = queues.starts.acquire().await;
             go_to_end_of_run_queue().await;
         }
-        Turn {
+        QueuePermit {
             _queues: Some(queues),
             has_time_slice: permit.is_some() && !is_alone && work != Work::BatchDelete,
             permit,
@@ -214,7 +214,12 @@ mod tests {
     const QUIET: Caller = Caller(8);
 
     /// Takes all the turns that `caller` can get without waiting for one to end.
-    async fn take_all(turns: &Turns, caller: Caller, work: Work, now_ms: u64) -> Vec<Turn> {
+    async fn take_all(
+        turns: &FairQueue,
+        caller: Caller,
+        work: Work,
+        now_ms: u64,
+    ) -> Vec<QueuePermit> {
         let mut taken = Vec::new();
         let wait = Duration::from_secs(1);
         while let Ok(turn) = tokio::time::timeout(wait, turns.take(caller, work, now_ms)).await {
@@ -226,7 +231,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn bulk_work_is_limited_for_each_caller_and_more_so_beside_another() {
         for (work, beside_another) in [(Work::Listing, 4), (Work::BatchDelete, 2)] {
-            let turns = Turns::for_cores(5);
+            let turns = FairQueue::for_cores(5);
             let alone = take_all(&turns, BUSY, work, 0).await;
             assert_eq!(alone.len(), 12);
             assert_eq!(take_all(&turns, QUIET, work, 0).await.len(), beside_another);
@@ -238,7 +243,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_that_wait_for_their_clients_hold_up_no_further_ones() {
-        let (turns, began) = (Turns::for_cores(1), tokio::time::Instant::now());
+        let (turns, began) = (FairQueue::for_cores(1), tokio::time::Instant::now());
         turns.take(QUIET, Work::Read, 0).await;
         let write = async |_| {
             let turn = turns.take(BUSY, Work::Write, 0).await;
@@ -256,7 +261,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_starts_before_the_backlog_of_another_caller() {
-        let (turns, order) = (Turns::for_cores(2), Mutex::new(Vec::new()));
+        let (turns, order) = (FairQueue::for_cores(2), Mutex::new(Vec::new()));
         turns.take(QUIET, Work::Read, 0).now_or_never().unwrap();
         let request = async |caller| {
             let turn = turns.take(caller, Work::Read, 0).await;

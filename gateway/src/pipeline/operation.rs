@@ -46,7 +46,7 @@ use super::{Arrival, InternalBody, Pipeline, metered, minio};
 use crate::access::{self, Facts};
 use crate::audit::Trail;
 use crate::credentials::usable;
-use crate::pipeline::dispatch::{Asked, dispatch};
+use crate::pipeline::dispatch::{Invocation, dispatch};
 use crate::pipeline::service::RequestContext;
 use crate::rate::{Metered, Meters};
 use crate::request::Request;
@@ -116,14 +116,14 @@ impl Pipeline {
             self.refuse_hidden_bucket(head, addressing, &request)
                 .await?;
         }
-        self.turns.admit(head, request.caller())?;
-        let so_far = access::authorize(&request, &route.target)?;
-        let meters = match plan.admitted.take() {
+        self.fair_queue.admit(head, request.caller())?;
+        let head_result = access::authorize(&request, &route.target)?;
+        let meters = match plan.admitted.read_operation() {
             Some(meters) => meters,
             None => self.admit(
                 &request.principal,
                 request.bucket.as_deref(),
-                so_far.is_provisional,
+                head_result.is_provisional,
             )?,
         };
         plan.admitted = Some(meters.clone());
@@ -135,12 +135,12 @@ impl Pipeline {
         if route.kind == OperationKind::PostObject {
             return Err(FormReader::no_form());
         }
-        read_own_headers(head, &mut request)?;
+        read_holdfast_headers(head, &mut request)?;
         let body_len = body.size_hint().upper();
         let memory = DocumentMemory::reserve(&self.documents, &request, &route, body_len).await?;
         let body = Metered::new(body, meters.clone());
         let (mut operation, bytes) =
-            take(head, &request.facts, &route, sender.payload, body).await?;
+            read_operation(head, &request.facts, &route, sender.payload, body).await?;
         if addressing.drops_leading_slashes() {
             drop_leading_slashes(&mut operation)?;
         }
@@ -157,22 +157,22 @@ impl Pipeline {
                 .keys(it.objects.iter().map(|it| it.key.as_str())),
             _ => {}
         }
-        access::authorize_parsed(&request, &route.target, &operation, so_far)?;
+        access::authorize_parsed(&request, &route.target, &operation, head_result)?;
 
         let work = Work::of(&operation, page_entries(&route), &head.method);
-        let turn = self
-            .turns
-            .take(request.caller(), work, request.received.as_ms())
+        let permit = self
+            .fair_queue
+            .read_operation(request.caller(), work, request.received.as_ms())
             .await;
         let location = location(head, &route);
         plan.begin().await?;
-        let asked = Asked {
+        let invocation = Invocation {
             service: self.service.as_ref(),
             context: &Arc::new(request),
             body: bytes,
             location: &location,
         };
-        let response = turn.run(pin!(dispatch(asked, operation))).await?;
+        let response = permit.run(pin!(dispatch(invocation, operation))).await?;
         let response = memory.keep_for(response, route.kind, head.method.is_safe());
         Ok(metered(response.await?, meters))
     }
@@ -307,7 +307,7 @@ impl Pipeline {
         let headers = Headers::unchecked(head.headers.clone());
         let facts = Facts::of(OperationKind::GetObject, head, headers, Query::default());
         let request = self.request(head, id, Principal::Anonymous, context, facts);
-        self.turns.admit(head, request.caller())?;
+        self.fair_queue.admit(head, request.caller())?;
         access::authorize(&request, &target)?;
         Ok(Arc::new(request))
     }
@@ -340,13 +340,13 @@ impl Pipeline {
         body.stream = body.stream.inspect_ok(take).boxed();
         let location = location_of(head, &input.put.key);
         plan.begin().await?;
-        let asked = Asked {
+        let invocation = Invocation {
             service: self.service.as_ref(),
             context: &Arc::new(request),
             body: Some(body),
             location: &location,
         };
-        dispatch(asked, Operation::PostObject(input)).await
+        dispatch(invocation, Operation::PostObject(input)).await
     }
 
     /// Authenticates and authorizes a form by the fields that precede its file.
@@ -379,10 +379,10 @@ impl Pipeline {
             .trail
             .target(Some(bucket.as_str()), Some(key.as_str()), None);
         let target = Target::Object(bucket.clone(), key);
-        self.turns.admit(head, request.caller())?;
+        self.fair_queue.admit(head, request.caller())?;
         access::authorize(&request, &target)?;
         let meters = self.admit(&request.principal, request.bucket.as_deref(), false)?;
-        read_own_headers(head, &mut request)?;
+        read_holdfast_headers(head, &mut request)?;
         Ok((request, meters))
     }
 
@@ -476,7 +476,7 @@ fn drop_leading_slashes(operation: &mut Operation) -> Result<(), S3Error> {
 }
 
 /// Validates the `x-holdfast-*` headers and stores their values in the request.
-fn read_own_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> {
+fn read_holdfast_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> {
     ReadHeaders::of(&head.headers)?;
     request.commit = RequestedCommitMode::of(&head.headers)?;
     request.group = GroupId::of_write(request.facts.operation(), &head.headers)?;
@@ -490,7 +490,7 @@ fn arrival_of(head: &Parts, kind: OperationKind) -> Option<&Arrival> {
 }
 
 /// Reads any request document, parses the operation, and opens the object body for the store.
-async fn take(
+async fn read_operation(
     head: &Parts,
     facts: &Facts,
     route: &Route,
@@ -558,11 +558,11 @@ fn check_content_range(head: &Parts, len: Option<u64>) -> Result<(), S3Error> {
 
 /// Rejects an SSE-C key that was sent over an unencrypted network connection, where an eavesdropper
 /// could read it.
-fn check_customer_key(head: &Parts, carries_one: bool) -> Result<(), S3Error> {
+fn check_customer_key(head: &Parts, has_key: bool) -> Result<(), S3Error> {
     let is_secure = head.extensions.get() == Some(&Scheme::Https);
     let client = head.extensions.get::<SocketAddr>().map(SocketAddr::ip);
-    let is_here = client.is_some_and(|client| client.to_canonical().is_loopback());
-    if !carries_one || is_secure || is_here {
+    let is_loopback = client.is_some_and(|client| client.to_canonical().is_loopback());
+    if !has_key || is_secure || is_loopback {
         return Ok(());
     }
     Err(S3Error::invalid_request(

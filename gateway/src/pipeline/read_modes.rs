@@ -75,7 +75,8 @@ impl Pipeline {
     /// Decides how to serve a request. Invalid headers count as absent here, and are rejected after
     /// authentication.
     pub(super) async fn plan(&self, head: &Parts, addressing: &Addressing) -> ReadPlan {
-        let (Some(store), Ok(asked)) = (&self.local_store, ReadHeaders::of(&head.headers)) else {
+        let (Some(store), Ok(requested)) = (&self.local_store, ReadHeaders::of(&head.headers))
+        else {
             return ReadPlan::default();
         };
         let leader = store.leader();
@@ -83,13 +84,13 @@ impl Pipeline {
             && Route::of(head, addressing).is_ok_and(|it| it.kind == OperationKind::GetObjects);
         let is_read =
             is_get_objects || [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method);
-        let default = match asked.mode {
+        let default = match requested.mode {
             None if is_read => bucket_default(leader, head, addressing),
             _ => None,
         };
-        let mode = asked.mode.or(default.as_ref().map(|(_, mode)| *mode));
+        let mode = requested.mode.or(default.as_ref().map(|(_, mode)| *mode));
         let starts_session = (mode == Some(ReadMode::Session)).then_some(SessionToken::NEW);
-        let token = asked.session.or(starts_session);
+        let token = requested.session.or(starts_session);
         let mode = mode.or(token.map(|_| ReadMode::Strong)).filter(|_| is_read);
         let mut view = match mode {
             // Use the leader's path, which rejects the request.
@@ -136,7 +137,7 @@ impl ReadPlan {
     /// Serves the request from the local server. Returns `None` if the leader must serve it
     /// instead. That includes local failures: the server may be down, a stale row may refer to data
     /// that was moved or deleted, or a new session may not have replicated yet.
-    pub(super) async fn answer_locally(
+    pub(super) async fn run_locally(
         &mut self,
         head: &Parts,
         addressing: &Addressing,
@@ -145,14 +146,14 @@ impl ReadPlan {
     ) -> Option<Result<Response<ResponseBody>, S3Error>> {
         let local = self.local.clone()?;
         let (_, pipeline) = &*local;
-        let (mut local_body, mut kept) = (no_body(), None);
+        let (mut local_body, mut recording) = (no_body(), None);
         if self.is_get_objects {
             let len = body.size_hint().upper().and_then(|it| it.try_into().ok());
             let space = len.and_then(|len| pipeline.copy_budget.0.try_acquire_many(len).ok());
             let max_len = space.as_ref().map_or(0, SemaphorePermit::num_permits);
             let (recorder, first) =
                 Recorder::new(std::mem::replace(body, no_body()), max_len, || true);
-            (local_body, kept) = (InternalBody::new(first), Some((recorder, space)));
+            (local_body, recording) = (InternalBody::new(first), Some((recorder, space)));
         }
         let route = Route::of(head, addressing);
         match Box::pin(pipeline.answer(head, addressing, route, local_body, id, self)).await {
@@ -164,7 +165,7 @@ impl ReadPlan {
                         | ErrorCode::InvalidToken
                 ) =>
             {
-                if let Some((recorder, _space)) = kept {
+                if let Some((recorder, _space)) = recording {
                     let Some(replay) = recorder.rewind() else {
                         return Some(Err(error));
                     };
@@ -175,7 +176,7 @@ impl ReadPlan {
                 (self.local, self.is_authorized) = (None, false);
                 None
             }
-            answer => Some(answer),
+            result => Some(result),
         }
     }
 

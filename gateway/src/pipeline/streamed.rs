@@ -81,7 +81,7 @@ struct KeyOrder {
     last_stored: Mutex<Option<Instant>>,
     /// When a success was last reported. An upload that arrives later counts as having begun after
     /// it, however old its connection is.
-    last_answered: Mutex<Option<Instant>>,
+    last_acknowledged: Mutex<Option<Instant>>,
     key: String,
     arrivals: Arc<Arrivals>,
 }
@@ -129,10 +129,10 @@ impl Pipeline {
         let (pipeline, (respond, response)) = (self.clone(), oneshot::channel());
         let unfinished = self.arrivals.unfinished.token();
         let serving = async move {
-            let response = pipeline.serve_in_turn(request).await;
+            let response = pipeline.serve_when_admitted(request).await;
             let status = response.status();
             if status.is_success() && !respond.is_closed() {
-                arrival.order.mark_answered();
+                arrival.order.mark_acknowledged();
             }
             drop(unfinished);
             if respond.send(response).is_ok() {
@@ -149,8 +149,8 @@ impl Pipeline {
             .expect("a request ends with a response or a panic")
     }
 
-    async fn serve_in_turn(&self, request: Request<RequestBody>) -> Response<ResponseBody> {
-        if let Ok(Ok(_turn)) = timeout(QUEUE_TIMEOUT, self.arrivals.running.acquire()).await {
+    async fn serve_when_admitted(&self, request: Request<RequestBody>) -> Response<ResponseBody> {
+        if let Ok(Ok(_permit)) = timeout(QUEUE_TIMEOUT, self.arrivals.running.acquire()).await {
             return self.serve(request).await;
         }
         tracing::warn!("refused a streamed upload: too many are waiting");
@@ -193,7 +193,7 @@ impl Arrivals {
             let order = Arc::new(KeyOrder {
                 storing: RwLock::default(),
                 last_stored: Mutex::default(),
-                last_answered: Mutex::default(),
+                last_acknowledged: Mutex::default(),
                 key: key.clone(),
                 arrivals: Arc::clone(self),
             });
@@ -202,7 +202,7 @@ impl Arrivals {
         });
         let began = match accepted {
             Some(AcceptedAt(at)) if at.elapsed() < MAX_REORDERING => {
-                at.max(order.last_answered.lock().unwrap_or(at))
+                at.max(order.last_acknowledged.lock().unwrap_or(at))
             }
             _ => Instant::now(),
         };
@@ -250,7 +250,7 @@ impl Arrival {
         let outcome = commit.await;
         if let Some(arrival) = arrival.as_ref().filter(|_| has_effect(&outcome)) {
             arrival.mark_stored();
-            arrival.order.mark_answered();
+            arrival.order.mark_acknowledged();
         }
         outcome
     }
@@ -276,8 +276,8 @@ impl OtherWrite {
 }
 
 impl KeyOrder {
-    fn mark_answered(&self) {
-        *self.last_answered.lock() = Some(Instant::now());
+    fn mark_acknowledged(&self) {
+        *self.last_acknowledged.lock() = Some(Instant::now());
     }
 }
 
@@ -338,7 +338,7 @@ mod tests {
             Some(ErrorCode::OperationAborted)
         );
         assert_eq!(store(&other, None).await, None);
-        third.order.mark_answered();
+        third.order.mark_acknowledged();
         assert_eq!(store(&arrive("b/k", 0), None).await, None);
         sleep(MAX_REORDERING).await;
         let after_idling = arrive("b/k", 0);

@@ -28,7 +28,7 @@ use tracing::Span;
 use super::{Pipeline, log, metered};
 use crate::audit::{AuditService, Trail};
 use crate::ops::{stored_cors_rules, stored_website};
-use crate::pipeline::dispatch::{Asked, dispatch};
+use crate::pipeline::dispatch::{Invocation, dispatch};
 
 /// The operation name of website requests in the log and the metrics.
 const OPERATION: &str = "Website";
@@ -105,10 +105,10 @@ impl Pipeline {
     }
 
     fn report_website_error(&self, error: &S3Error) {
-        let line = Span::current();
-        line.record("code", error.code().as_str());
+        let span = Span::current();
+        span.record("code", error.code().as_str());
         if let (ErrorCode::AccessDenied, Some(reason)) = (error.code(), error.cause()) {
-            line.record("reason", tracing::field::display(reason));
+            span.record("reason", tracing::field::display(reason));
         }
         self.metrics.refused(OPERATION, error.code().as_str());
         log(error);
@@ -210,7 +210,7 @@ impl Objects for Site<'_> {
             Read::Unconditional | Read::Head => HeaderMap::new(),
         };
         let operation = parse::operation(&route, &Headers::unchecked(headers), b"")?;
-        let asked = Asked {
+        let asked = Invocation {
             service: self.pipeline.service.as_ref(),
             context: &request,
             body: None,

@@ -27,11 +27,11 @@ pub use self::refresh::RateLimitReloader;
 /// All rate limits that this process enforces. Cheap to clone, and clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct RateLimits {
-    set: Arc<RwLock<Set>>,
+    set: Arc<RwLock<Limiters>>,
 }
 
 #[derive(Debug, Default)]
-struct Set {
+struct Limiters {
     accounts: HashMap<String, Arc<Limiter>>,
     buckets: HashMap<String, Arc<Limiter>>,
     keys: HashMap<String, Arc<Limiter>>,
@@ -39,7 +39,7 @@ struct Set {
 
 /// The limit that caused a request to be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the {}'s limit of {} is reached", whose(*of), what.as_str())]
+#[error("the {}'s limit of {} is reached", entity_name(*of), what.as_str())]
 pub struct Exceeded {
     /// The kind of entity that the limit belongs to. If several limits are reached, this is the one
     /// with the longest wait.
@@ -59,7 +59,7 @@ impl Exceeded {
     }
 }
 
-const fn whose(of: RateLimited) -> &'static str {
+const fn entity_name(of: RateLimited) -> &'static str {
     match of {
         RateLimited::Account => "account",
         RateLimited::Bucket => "bucket",
@@ -99,12 +99,12 @@ pub struct Meters {
 /// The remaining allowance of one account, bucket or access key.
 #[derive(Debug)]
 struct Limiter {
-    left: Mutex<Left>,
+    allowance: Mutex<Allowance>,
     refused: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Left {
+struct Allowance {
     requests: Option<TokenBucket>,
     bytes: Option<TokenBucket>,
 }
@@ -117,7 +117,7 @@ impl RateLimits {
         let mut old = std::mem::take(&mut *set);
         for NamedRateLimit { of, name, limit } in limits {
             let limiter = old.of(of).remove(&name).unwrap_or_default();
-            limiter.left.lock().set(limit, now);
+            limiter.allowance.lock().set(limit, now);
             set.of(of).insert(name, limiter);
         }
     }
@@ -189,7 +189,7 @@ impl RateLimits {
     }
 }
 
-impl Set {
+impl Limiters {
     fn meters(&self, access_key: Option<&str>, bucket: Option<&str>) -> Meters {
         Meters {
             account: None,
@@ -224,7 +224,7 @@ impl Meters {
             .into_iter()
             .flatten()
         {
-            if let Some(requests) = &mut limiter.left.lock().requests {
+            if let Some(requests) = &mut limiter.allowance.lock().requests {
                 requests.take(1, now);
             }
         }
@@ -240,7 +240,7 @@ impl Meters {
             .into_iter()
             .flatten()
         {
-            if let Some(bytes) = &mut limiter.left.lock().bytes {
+            if let Some(bytes) = &mut limiter.allowance.lock().bytes {
                 bytes.take(count, now);
             }
         }
@@ -249,17 +249,20 @@ impl Meters {
     /// Charges one request to every limit, or to none if any limit is reached.
     fn take_request(&self, now: Instant) -> Result<(), Exceeded> {
         // Always lock in this order to avoid deadlock.
-        let mut account = self.account.as_ref().map(|limiter| limiter.left.lock());
-        let mut key = self.key.as_ref().map(|limiter| limiter.left.lock());
-        let mut bucket = self.bucket.as_ref().map(|limiter| limiter.left.lock());
+        let mut account = self
+            .account
+            .as_ref()
+            .map(|limiter| limiter.allowance.lock());
+        let mut key = self.key.as_ref().map(|limiter| limiter.allowance.lock());
+        let mut bucket = self.bucket.as_ref().map(|limiter| limiter.allowance.lock());
         let longest = [
             (RateLimited::Account, &mut account),
             (RateLimited::Key, &mut key),
             (RateLimited::Bucket, &mut bucket),
         ]
         .into_iter()
-        .filter_map(|(of, left)| {
-            let (what, wait) = left.as_mut()?.wait(now)?;
+        .filter_map(|(of, allowance)| {
+            let (what, wait) = allowance.as_mut()?.wait(now)?;
             Some(Exceeded { of, what, wait })
         })
         .max_by_key(|exceeded| exceeded.wait);
@@ -277,8 +280,8 @@ impl Meters {
         if self.confirmed.is_some() {
             return Ok(());
         }
-        for left in [&mut account, &mut key, &mut bucket].into_iter().flatten() {
-            if let Some(requests) = &mut left.requests {
+        for allowance in [&mut account, &mut key, &mut bucket].into_iter().flatten() {
+            if let Some(requests) = &mut allowance.requests {
                 requests.take(1, now);
             }
         }
@@ -289,13 +292,13 @@ impl Meters {
 impl Default for Limiter {
     fn default() -> Self {
         Self {
-            left: Mutex::new(Left::default()),
+            allowance: Mutex::new(Allowance::default()),
             refused: AtomicU64::new(0),
         }
     }
 }
 
-impl Left {
+impl Allowance {
     fn set(&mut self, limit: RateLimit, now: Instant) {
         for (tokens, rate) in [
             (&mut self.requests, limit.requests_per_second),

@@ -50,14 +50,14 @@ impl RateLimitReloader {
     /// Reloads the limits every few seconds to pick up changes by other processes. Never returns.
     #[boxed]
     pub async fn run(self: Arc<Self>) {
-        let mut is_away = false;
+        let mut is_failing = false;
         loop {
             tokio::time::sleep(PERIOD).await;
             match self.read().await {
-                Ok(()) => is_away = false,
-                Err(error) if is_away => tracing::debug!(%error, "rate limits can't be read"),
+                Ok(()) => is_failing = false,
+                Err(error) if is_failing => tracing::debug!(%error, "rate limits can't be read"),
                 Err(error) => {
-                    is_away = true;
+                    is_failing = true;
                     tracing::warn!(%error, "can't read the rate limits: keeping the previous ones");
                 }
             }

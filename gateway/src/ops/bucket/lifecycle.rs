@@ -107,7 +107,7 @@ impl Handler {
         let mut warnings = Vec::new();
         for class in classes {
             let name = storage_class::policy_name(class);
-            match self.policy_called(&input.bucket, &name).await? {
+            match self.policy_named(&input.bucket, &name).await? {
                 Some(_) => {}
                 None if is_aws_class(class) => warnings.push(format!(
                     "a transition to {class} saves no space, because there is no policy {name}: create it with `holdfast admin policy create {name} --erasure K+M`"
@@ -179,7 +179,7 @@ impl Handler {
     }
 
     /// Returns when an incomplete upload will be aborted, and by which rule.
-    pub(crate) async fn abortion_of(
+    pub(crate) async fn abort_notice(
         &self,
         bucket: &Bucket,
         key: &[u8],

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::access::{self, Object};
 use crate::ops::encryption::kms_of;
 use crate::ops::error::Target;
-use crate::ops::get::version::{Found, LOOKUPS, kept_changing};
+use crate::ops::get::version::{FoundObject, LOOKUPS, kept_changing};
 use crate::ops::{Handler, convert};
 use crate::pipeline::Arrival;
 
@@ -39,9 +39,9 @@ impl Handler {
                 }
                 (Err(refusal), None) => return Err(refusal),
             };
-            let place = self.among_streams(&rename.bucket, &rename.key);
+            let stream_position = self.position_among_streams(&rename.bucket, &rename.key);
             match Arrival::overtake(
-                place,
+                stream_position,
                 self.metadata.rename_object(rename),
                 may_have_committed,
             )
@@ -76,7 +76,7 @@ impl Handler {
         Self::check_stored_acl(&context, &found.version.attributes)?;
         check(&input.source_conditions, &found, "x-amz-rename-source-")?;
         let destination = self.check_destination(input, &context.bucket).await?;
-        let Found {
+        let FoundObject {
             bucket, version, ..
         } = &found;
         self.check_movable(&input.bucket, bucket, version).await?;
@@ -139,7 +139,7 @@ impl Handler {
 }
 
 /// Evaluates the conditions. `prefix` is the prefix of their header names, for the error.
-fn check(conditions: &ReadConditions, found: &Found, prefix: &str) -> Result<(), S3Error> {
+fn check(conditions: &ReadConditions, found: &FoundObject, prefix: &str) -> Result<(), S3Error> {
     let (etag, last_modified) = found.validators();
     match conditions.check(&etag, last_modified) {
         Verdict::Proceed => Ok(()),

@@ -24,9 +24,9 @@ use holdfast_s3::op::{
 use holdfast_s3::sigv4::PayloadMode;
 use holdfast_sealing::CustomerKey;
 
-use crate::ops::encryption::Chosen;
+use crate::ops::encryption::ChosenEncryption;
 use crate::ops::error::Target;
-use crate::ops::get::version::Found;
+use crate::ops::get::version::FoundObject;
 use crate::ops::multipart::complete::md5_of;
 use crate::ops::write::Written;
 use crate::ops::write::plan::WritePlan;
@@ -38,9 +38,9 @@ impl Handler {
     pub(crate) async fn copy_bytes(
         &self,
         input: &CopyObjectInput,
-        found: &Found,
+        found: &FoundObject,
         plan: &WritePlan,
-        chosen: &Chosen,
+        chosen: &ChosenEncryption,
         access: Option<ObjectAccess>,
     ) -> Result<Option<CopyObjectOutput>, S3Error> {
         let target = Target::object(&input.bucket, &input.key, None);
@@ -50,10 +50,10 @@ impl Handler {
             .checksum_algorithm
             .or(stored.map(|stored| stored.checksum.algorithm))
             .unwrap_or(ChecksumAlgorithm::Crc64Nvme);
-        let whole = 0..found.version.size;
+        let full_range = 0..found.version.size;
         let source_key = input.source_key.as_ref();
         let Some(body) = self
-            .source_body(&input.source, found, whole, source_key, algorithm)
+            .source_body(&input.source, found, full_range, source_key, algorithm)
             .await?
         else {
             return Ok(None);
@@ -102,9 +102,9 @@ impl Handler {
         &self,
         input: &UploadPartCopyInput,
         (plan, upload): (&WritePlan, &Upload),
-        (found, range): (&Found, Range<u64>),
+        (found, range): (&FoundObject, Range<u64>),
         algorithm: ChecksumAlgorithm,
-        chosen: &Chosen,
+        chosen: &ChosenEncryption,
     ) -> Result<Option<UploadPartCopyOutput>, S3Error> {
         let target = Target::upload(&input.bucket, &input.key, &input.upload_id);
         let source_key = input.source_key.as_ref();
@@ -169,7 +169,7 @@ impl Handler {
             checksum: ChecksumClaim::None,
         };
         let body = digested(bytes, part.size, claims);
-        let written = self.write(&plan, body, &Chosen::Server).await?;
+        let written = self.write(&plan, body, &ChosenEncryption::Server).await?;
         let command = PutPart {
             op: written.op,
             upload: upload.id,
@@ -192,7 +192,7 @@ impl Handler {
     async fn source_body(
         &self,
         source: &CopySource,
-        found: &Found,
+        found: &FoundObject,
         range: Range<u64>,
         key: Option<&CustomerKey>,
         algorithm: ChecksumAlgorithm,

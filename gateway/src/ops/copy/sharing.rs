@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::ops::Handler;
 use crate::ops::error::{Target, provoked};
-use crate::ops::get::version::Found;
+use crate::ops::get::version::FoundObject;
 use crate::ops::write::plan::WritePlan;
 
 /// How long a rename waits for its object to be re-encoded.
@@ -28,7 +28,7 @@ impl Handler {
     pub(crate) async fn is_protected(
         &self,
         plan: &WritePlan,
-        found: &Found,
+        found: &FoundObject,
         range: Range<u64>,
         target: Target<'_>,
     ) -> Result<bool, S3Error> {
@@ -50,7 +50,7 @@ impl Handler {
     pub(super) async fn await_protection(
         &self,
         plan: &WritePlan,
-        found: &Found,
+        found: &FoundObject,
         owner: BlobOwner,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
@@ -87,14 +87,14 @@ impl Handler {
     async fn weak_blobs(
         &self,
         plan: &WritePlan,
-        found: &Found,
+        found: &FoundObject,
         range: Range<u64>,
         target: Target<'_>,
     ) -> Result<Vec<BlobLocation>, S3Error> {
-        let placed = self.metadata.placements_of_range(found.version.uid, range);
-        let mut placed = placed.await.map_err(|error| target.error(error))?;
-        placed.retain(|blob| !self.suffices(blob, plan));
-        Ok(placed)
+        let locations = self.metadata.placements_of_range(found.version.uid, range);
+        let mut locations = locations.await.map_err(|error| target.error(error))?;
+        locations.retain(|blob| !self.suffices(blob, plan));
+        Ok(locations)
     }
 
     fn suffices(&self, blob: &BlobLocation, plan: &WritePlan) -> bool {

@@ -16,7 +16,7 @@ use holdfast_s3::header;
 use holdfast_s3::op::{AppliedEncryption, KmsRequest};
 use holdfast_sealing::CustomerKey;
 
-use super::Chosen;
+use super::ChosenEncryption;
 use crate::access::{KeyUse, authorize_key_use, has_key_rights_by_object};
 use crate::kms::{Kms, KmsError, KmsKeyName};
 use crate::ops::Handler;
@@ -53,11 +53,11 @@ impl Handler {
     /// Returns the SSE-KMS encryption for a new object or upload.
     pub(super) async fn new_kms_encryption(
         &self,
-        asked: KmsRequest,
+        requested: KmsRequest,
         object: &Target<'_>,
-    ) -> Result<Chosen, S3Error> {
-        let (kms, key_id, name) = self.kms_key(asked.key_id.as_deref())?;
-        self.authorize_key(KeyUse::Encrypt, &name, &asked.context, object)?;
+    ) -> Result<ChosenEncryption, S3Error> {
+        let (kms, key_id, name) = self.kms_key(requested.key_id.as_deref())?;
+        self.authorize_key(KeyUse::Encrypt, &name, &requested.context, object)?;
         let key = kms
             .object_key(&name, None)
             .await
@@ -78,14 +78,14 @@ impl Handler {
                 }
                 other => self.key_failed(&name, other),
             })?;
-        let plain = key.plain.for_context(&context_json(&asked.context));
+        let plain = key.plain.for_context(&context_json(&requested.context));
         let stored = KmsEncryption {
             key_id,
             key_name: name.to_string(),
-            context: asked.context,
+            context: requested.context,
             wrapped: key.wrapped.clone(),
         };
-        Ok(Chosen::Kms(Box::new(stored), plain))
+        Ok(ChosenEncryption::Kms(Box::new(stored), plain))
     }
 
     /// Returns the key that wraps the data keys of an existing object or upload.

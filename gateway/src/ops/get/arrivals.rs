@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use super::STRETCH_BYTES;
+use super::SLICE_QUERY_BYTES;
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// Minimum progress of a read between two lookups, so that many slow clients don't overload the
@@ -29,17 +29,17 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// Creates the state for a read that is at offset `at` and has just loaded its placements.
-    pub(super) fn after(at: u64) -> Self {
+    /// Creates the state for a read that is at offset `offset` and has just loaded its placements.
+    pub(super) fn after(offset: u64) -> Self {
         Self {
             next_time: Instant::now() + PERIOD,
-            next_byte: at.saturating_add(PERIOD_BYTES),
+            next_byte: offset.saturating_add(PERIOD_BYTES),
             lookup: None,
         }
     }
 
-    pub(super) fn is_due(&self, at: u64) -> bool {
-        self.lookup.is_none() && at >= self.next_byte && Instant::now() >= self.next_time
+    pub(super) fn is_due(&self, offset: u64) -> bool {
+        self.lookup.is_none() && offset >= self.next_byte && Instant::now() >= self.next_time
     }
 
     /// Starts a lookup for the beginning of `rest`. `None` ends the lookups, because all remaining
@@ -49,14 +49,14 @@ impl Arrivals {
             self.next_byte = u64::MAX;
             return;
         };
-        let stretch = rest.start..rest.end.min(rest.start.saturating_add(STRETCH_BYTES));
+        let queried = rest.start..rest.end.min(rest.start.saturating_add(SLICE_QUERY_BYTES));
         let metadata = metadata.clone();
-        let lookup = async move { metadata.slices(version, stretch).await.unwrap_or_default() };
+        let lookup = async move { metadata.slices(version, queried).await.unwrap_or_default() };
         self.lookup = Some(AbortOnDropHandle::new(tokio::spawn(lookup)));
     }
 
     /// Returns the slices that a finished lookup found in this region.
-    pub(super) fn take(&mut self, metadata: &Metadata, at: u64) -> Vec<LocatedSlice> {
+    pub(super) fn take(&mut self, metadata: &Metadata, offset: u64) -> Vec<LocatedSlice> {
         let Some(lookup) = self.lookup.take_if(|it| it.is_finished()) else {
             return Vec::new();
         };
@@ -64,12 +64,12 @@ impl Arrivals {
             .now_or_never()
             .and_then(Result::ok)
             .unwrap_or_default();
-        let all = slices.len();
+        let total = slices.len();
         slices.retain(|it| it.blob.placement.region == *metadata.region());
         // If the whole range has arrived, the next lookup follows immediately, to stay ahead of the
         // read.
-        if slices.is_empty() || slices.len() < all {
-            *self = Self::after(at);
+        if slices.is_empty() || slices.len() < total {
+            *self = Self::after(offset);
         }
         slices
     }

@@ -28,11 +28,11 @@ const QUEUE_LEN: usize = 4096;
 const BATCH_LEN: usize = 256;
 
 /// Maximum size of the set of recently reported fragments. A full set is cleared.
-const REMEMBERED: usize = 65_536;
+const MAX_RECENT: usize = 65_536;
 
 /// A fragment that is still damaged after this time is reported again, because its debt may have
 /// been cleared by mistake.
-const REMEMBERED_FOR: Duration = Duration::from_secs(600);
+const RECENT_TTL: Duration = Duration::from_secs(600);
 
 /// Delay between attempts to write a batch while the metadata is unavailable.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -144,7 +144,7 @@ struct Recent {
 impl Recent {
     fn is_new(&mut self, fragment: FragmentId, now_ms: u64) -> bool {
         let age_ms = u128::from(now_ms.saturating_sub(self.since_ms));
-        if age_ms > REMEMBERED_FOR.as_millis() || self.fragments.len() >= REMEMBERED {
+        if age_ms > RECENT_TTL.as_millis() || self.fragments.len() >= MAX_RECENT {
             self.fragments.clear();
             self.since_ms = now_ms;
         }
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(writer.queue.try_recv().unwrap(), debt_of(report(1)));
         assert!(writer.queue.try_recv().is_err());
 
-        clock.advance_ms(REMEMBERED_FOR.as_millis() as u64 + 1);
+        clock.advance_ms(RECENT_TTL.as_millis() as u64 + 1);
         reporter.report(report(0));
         assert_eq!(
             writer.queue.try_recv().unwrap().fragment.index,

@@ -308,11 +308,11 @@ impl Batch {
             }
             outcomes.push(outcome);
         }
-        let got: Vec<_> = stream::iter(gets).buffered(CONCURRENT_GETS).collect().await;
-        let mut got = got.into_iter();
+        let fetched: Vec<_> = stream::iter(gets).buffered(CONCURRENT_GETS).collect().await;
+        let mut fetched = fetched.into_iter();
         let mut read = Vec::with_capacity(count);
         for (object, outcome) in objects.iter().zip(outcomes) {
-            let Some(outcome) = outcome.or_else(|| got.next()?.transpose()) else {
+            let Some(outcome) = outcome.or_else(|| fetched.next()?.transpose()) else {
                 // The object has grown. Stream it next, and read the objects after it again.
                 self.plans[read.len()] = Plan::STREAM;
                 break;

@@ -88,10 +88,10 @@ impl Maps {
             *map.slices.write() = slices;
             *loaded = Some((began, share));
             if self.budget.has_plenty_for(0) {
-                let kept = Arc::clone(&map);
+                let cached = Arc::clone(&map);
                 tokio::spawn(async move {
                     tokio::time::sleep(MAX_AGE).await;
-                    drop(kept);
+                    drop(cached);
                 });
             }
         }

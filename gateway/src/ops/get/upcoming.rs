@@ -40,7 +40,7 @@ pub(super) enum Rest {
 /// A slice, and the locations of its blob if there may be more than one.
 struct Candidates {
     slice: LocatedSlice,
-    places: Vec<BlobLocation>,
+    locations: Vec<BlobLocation>,
 }
 
 impl Upcoming {
@@ -108,22 +108,22 @@ impl Upcoming {
     /// Returns the offset of the first slice that is read from outside `region`.
     pub(super) fn first_outside(&self, region: &Region) -> Option<u64> {
         let mut all = self.announced.iter().map(|it| &it.slice).chain(&self.later);
-        let own = all.find(|it| it.blob.placement.region != *region);
-        own.map(|it| it.start).or_else(|| {
+        let listed = all.find(|it| it.blob.placement.region != *region);
+        listed.map(|it| it.start).or_else(|| {
             let (map, range) = self.shared.as_ref()?;
             map.first_outside(range, region)
         })
     }
 
-    /// Whether the read-ahead from byte `at` of the object reaches a slice that was not announced.
-    pub(super) fn is_reached(&self, gateway: &Handler, at: u64) -> bool {
+    /// Whether the read-ahead from byte `offset` of the object reaches a slice that was not announced.
+    pub(super) fn is_reached(&self, gateway: &Handler, offset: u64) -> bool {
         let next = self.later.front();
-        next.is_some_and(|it| it.start < at + gateway.blobs.read_ahead_bytes())
+        next.is_some_and(|it| it.start < offset + gateway.blobs.read_ahead_bytes())
     }
 
-    /// Announces the slices within twice the read-ahead from `at`, for a read that ends at `end`.
-    pub(super) async fn announce(&mut self, gateway: &Handler, at: u64, end: u64) {
-        let reach = at + 2 * gateway.blobs.read_ahead_bytes();
+    /// Announces the slices within twice the read-ahead from `offset`, for a read that ends at `end`.
+    pub(super) async fn announce(&mut self, gateway: &Handler, offset: u64, end: u64) {
+        let reach = offset + 2 * gateway.blobs.read_ahead_bytes();
         let count = self.later.partition_point(|it| it.start < reach);
         let batch = self.later.drain(..count.min(MAX_BATCH));
         let batch = join_all(batch.map(|slice| Candidates::of(gateway, slice)));
@@ -149,7 +149,7 @@ impl Candidates {
     const fn only(slice: LocatedSlice) -> Self {
         Self {
             slice,
-            places: Vec::new(),
+            locations: Vec::new(),
         }
     }
 
@@ -157,19 +157,19 @@ impl Candidates {
     /// the blob, and otherwise an arbitrary one.
     async fn of(gateway: &Handler, slice: LocatedSlice) -> Self {
         let is_here = slice.blob.placement.region == *gateway.metadata.region();
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         if !is_here && gateway.blobs.region_count() >= 3 {
             // If the query fails or times out, use the known location.
             let found = gateway.metadata.everywhere(slice.blob.blob);
             let found = timeout(NEAREST_WAIT, found).boxed().await;
-            places = found.ok().and_then(Result::ok).unwrap_or_default();
+            locations = found.ok().and_then(Result::ok).unwrap_or_default();
         }
-        Self { slice, places }
+        Self { slice, locations }
     }
 
     fn choose(&mut self, gateway: &Handler) {
-        gateway.blobs.sort_nearest_first(&mut self.places);
-        if let Some(nearest) = self.places.first() {
+        gateway.blobs.sort_nearest_first(&mut self.locations);
+        if let Some(nearest) = self.locations.first() {
             self.slice.blob = nearest.clone();
         }
     }

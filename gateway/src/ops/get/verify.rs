@@ -44,28 +44,28 @@ struct VerifiedBody {
 
 /// Wraps a version's data so that the last chunk is released only after verification. The first
 /// chunk is read immediately, so an object of one chunk fails before the response begins.
-pub(crate) async fn whole(
+pub(crate) async fn verify_whole_object(
     version: &Version,
     object: String,
     bytes: ByteStream,
 ) -> Result<ByteStream, S3Error> {
     // Boxed, because the stream moves its state for each block.
-    let mut whole = Box::new(VerifiedBody {
+    let mut body = Box::new(VerifiedBody {
         bytes,
-        sum: sum_of(version)?,
+        sum: expected_crc(version)?,
         left: version.size,
         has_begun: false,
         object,
     });
-    let first = match whole.next().await {
+    let first = match body.next().await {
         None => return Ok(stream::empty().boxed()),
         Some(first) => first?,
     };
-    whole.has_begun = true;
-    let later = stream::unfold(Some(whole), |whole| async move {
-        let mut whole = whole?;
-        match whole.next().await? {
-            Ok(bytes) => Some((Ok(bytes), Some(whole))),
+    body.has_begun = true;
+    let later = stream::unfold(Some(body), |body| async move {
+        let mut body = body?;
+        match body.next().await? {
+            Ok(bytes) => Some((Ok(bytes), Some(body))),
             Err(error) => Some((Err(error), None)),
         }
     });
@@ -73,7 +73,7 @@ pub(crate) async fn whole(
 }
 
 /// Returns a hasher and the expected value, if the version has a full-object CRC.
-fn sum_of(version: &Version) -> Result<Option<(ChecksumHasher, Checksum)>, S3Error> {
+fn expected_crc(version: &Version) -> Result<Option<(ChecksumHasher, Checksum)>, S3Error> {
     let Some(stored) = &version.attributes.checksum else {
         return Ok(None);
     };
@@ -91,42 +91,44 @@ impl VerifiedBody {
         let bytes = match self.bytes.next().await {
             Some(Ok(bytes)) => bytes,
             None if self.left > 0 => {
-                return Some(Err(self.wrong(format!("{} bytes are missing", self.left))));
+                return Some(Err(
+                    self.mismatch_error(format!("{} bytes are missing", self.left))
+                ));
             }
             ended => return ended,
         };
         let Some(left) = self.left.checked_sub(bytes.len() as u64) else {
-            return Some(Err(self.wrong("it is too long".to_owned())));
+            return Some(Err(self.mismatch_error("it is too long".to_owned())));
         };
         self.left = left;
         if let Some((hasher, _)) = &mut self.sum {
             hasher.update_shared(&bytes);
         }
         if left == 0
-            && let Some((hasher, kept)) = self.sum.take()
+            && let Some((hasher, expected)) = self.sum.take()
         {
-            let found = hasher.finish();
-            if found != kept {
+            let actual = hasher.finish();
+            if actual != expected {
                 let what = format!(
                     "its {} is {}, not {}",
-                    kept.algorithm.as_str(),
-                    hex::encode(&found.digest),
-                    hex::encode(&kept.digest)
+                    expected.algorithm.as_str(),
+                    hex::encode(&actual.digest),
+                    hex::encode(&expected.digest)
                 );
-                return Some(Err(self.wrong(what)));
+                return Some(Err(self.mismatch_error(what)));
             }
         }
         Some(Ok(bytes))
     }
 
-    fn wrong(&self, what: String) -> S3Error {
-        let other = ContentMismatch {
+    fn mismatch_error(&self, what: String) -> S3Error {
+        let mismatch = ContentMismatch {
             object: self.object.clone(),
             what,
         };
         if self.has_begun {
-            tracing::error!("a response was aborted: {other}");
+            tracing::error!("a response was aborted: {mismatch}");
         }
-        S3Error::internal(other)
+        S3Error::internal(mismatch)
     }
 }

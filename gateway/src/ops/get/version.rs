@@ -29,7 +29,7 @@ pub(crate) const LOOKUPS: u32 = 10;
 
 /// A version that is not a delete marker, and its bucket.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct FoundObject {
     pub(crate) bucket: Bucket,
     pub(crate) version: Version,
     /// The slice that contains the first requested byte, if a byte was requested.
@@ -55,7 +55,7 @@ impl View {
     }
 }
 
-impl Found {
+impl FoundObject {
     /// Returns the ETag and Last-Modified, against which conditions are evaluated.
     pub(crate) fn validators(&self) -> (holdfast_s3::op::ETag, Timestamp) {
         (
@@ -109,7 +109,7 @@ impl Handler {
         bucket_name: &BucketName,
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-    ) -> Result<Found, S3Error> {
+    ) -> Result<FoundObject, S3Error> {
         self.find_with(bucket_name, key, version_id, None, Detail::Plain)
             .await
     }
@@ -121,7 +121,7 @@ impl Handler {
         bucket_name: &BucketName,
         key: &ObjectKey,
         version_id: Option<&VersionId>,
-    ) -> Result<Found, S3Error> {
+    ) -> Result<FoundObject, S3Error> {
         let at = (self.blobs.region_count() <= 1).then_some(0);
         self.find_with(bucket_name, key, version_id, at, Detail::Plain)
             .await
@@ -135,7 +135,7 @@ impl Handler {
         version_id: Option<&VersionId>,
         at: Option<i64>,
         detail: Detail,
-    ) -> Result<Found, S3Error> {
+    ) -> Result<FoundObject, S3Error> {
         let bucket = self.bucket_context(bucket_name).await?;
         let found = self
             .look_up((bucket_name, &bucket.bucket), key, version_id, at, detail)
@@ -157,7 +157,7 @@ impl Handler {
         version_id: Option<&VersionId>,
         at: Option<i64>,
         detail: Detail,
-    ) -> Result<Found, S3Error> {
+    ) -> Result<FoundObject, S3Error> {
         let found = self
             .find_visible((bucket_name, bucket), key, version_id, at, detail)
             .await?;
@@ -177,7 +177,7 @@ impl Handler {
                 }
             });
         }
-        Ok(Found {
+        Ok(FoundObject {
             bucket: found.bucket,
             version,
             first: found.first,
@@ -188,11 +188,11 @@ impl Handler {
 
     /// Looks up the version for a read, with the slice that contains byte `at`. Checks the
     /// conditions, and returns the version with its response headers and range.
-    pub(crate) async fn look(
+    pub(crate) async fn prepare_read(
         &self,
         input: &GetObjectInput,
         at: Option<i64>,
-    ) -> Result<(Found, View), S3Error> {
+    ) -> Result<(FoundObject, View), S3Error> {
         let detail = match self.blobs.region_count() {
             0 | 1 => Detail::Plain,
             _ => Detail::WithRegions,
@@ -211,7 +211,11 @@ impl Handler {
 
     /// Checks the conditions and builds the response headers and range. Returns `None` if the
     /// version no longer exists.
-    async fn view(&self, found: &Found, input: &GetObjectInput) -> Result<Option<View>, S3Error> {
+    async fn view(
+        &self,
+        found: &FoundObject,
+        input: &GetObjectInput,
+    ) -> Result<Option<View>, S3Error> {
         let key = input.customer_key.as_ref();
         let encryption = check_key(&found.version.attributes, key)?;
         let (etag, last_modified) = found.validators();
@@ -245,7 +249,7 @@ impl Handler {
                         head.checksum = checksum_of_part(&head, &part)?;
                         Some(part.start..part.start + part.size)
                     }
-                    None if self.is_gone(input, &found.version).boxed().await? => {
+                    None if self.is_replaced(input, &found.version).boxed().await? => {
                         return Ok(None);
                     }
                     None => return Err(no_such_part(number, count)),
@@ -259,7 +263,7 @@ impl Handler {
     async fn hide_unreadable(
         &self,
         head: &mut ObjectHead,
-        found: &Found,
+        found: &FoundObject,
         input: &GetObjectInput,
     ) -> Result<(), S3Error> {
         if head.attributes.tags.is_empty() && head.lock.is_empty() {
@@ -305,7 +309,11 @@ impl Handler {
         part.map_err(|e| target.error(e))
     }
 
-    async fn is_gone(&self, input: &GetObjectInput, version: &Version) -> Result<bool, S3Error> {
+    async fn is_replaced(
+        &self,
+        input: &GetObjectInput,
+        version: &Version,
+    ) -> Result<bool, S3Error> {
         let version_id = input.version_id.as_ref();
         let now = self.find(&input.bucket, &input.key, version_id).await?;
         Ok(now.version.uid != version.uid)
@@ -315,7 +323,7 @@ impl Handler {
         &self,
         input: &HeadObjectInput,
     ) -> Result<HeadObjectOutput, S3Error> {
-        let (_, View { head, range }) = self.look(input, None).await?;
+        let (_, View { head, range }) = self.prepare_read(input, None).await?;
         Ok(HeadObjectOutput { head, range })
     }
 }
@@ -329,7 +337,11 @@ const fn is_missing(error: &S3Error) -> bool {
 }
 
 /// Adds the cache freshness headers to a 304, as RFC 9110 (15.4.5) requires.
-fn with_freshness(mut error: S3Error, found: &Found, overrides: &ResponseOverrides) -> S3Error {
+fn with_freshness(
+    mut error: S3Error,
+    found: &FoundObject,
+    overrides: &ResponseOverrides,
+) -> S3Error {
     if error.code() != ErrorCode::NotModified {
         return error;
     }

@@ -8,8 +8,8 @@ use holdfast_s3::op::Owner;
 /// Returns the owner of an object, or `None` if it is the bucket's owner.
 pub(crate) fn of_object(bucket: &BucketAccess, object: &Attributes) -> Option<Owner> {
     let stored = object.access.as_ref()?;
-    let counts = bucket.ownership != ObjectOwnership::BucketOwnerEnforced;
-    counts.then(|| Owner::from(&stored.owner))
+    let acls_apply = bucket.ownership != ObjectOwnership::BucketOwnerEnforced;
+    acls_apply.then(|| Owner::from(&stored.owner))
 }
 
 /// Returns the owner and the initiator of an upload.

@@ -58,9 +58,9 @@ impl Handler {
                         let state = self.metadata.group_state(&bucket.name, group).await;
                         state.map_err(|e| target.error(e))?;
                     }
-                    let encryption = self.shown(&input, &upload).await?;
-                    let expiration = self.expiration_again(&bucket, &upload, outcome).await;
-                    return completed_before(input, outcome, encryption, expiration);
+                    let encryption = self.reported_encryption(&input, &upload).await?;
+                    let expiration = self.expiration_on_retry(&bucket, &upload, outcome).await;
+                    return retry_output(input, outcome, encryption, expiration);
                 }
                 UploadState::Completed(_) | UploadState::Aborted => {
                     return Err(S3Error::no_such_upload(&input.upload_id));
@@ -70,9 +70,9 @@ impl Handler {
                 .await?;
             let context = self.bucket_context(&input.bucket).await?;
             Self::check_stored_acl(&context, &upload.attributes)?;
-            let encryption = self.shown(&input, &upload).await?;
-            let (chosen, unlisted) = match Self::chosen_parts(&input, &upload, stored) {
-                Ok(chosen) => chosen,
+            let encryption = self.reported_encryption(&input, &upload).await?;
+            let (parts, unlisted) = match Self::listed_parts(&input, &upload, stored) {
+                Ok(parts) => parts,
                 // A concurrent Complete or Abort may have removed the parts. If so, retry.
                 Err(error) if error.code() == ErrorCode::InvalidPart => {
                     let (_, now) = self
@@ -85,7 +85,7 @@ impl Handler {
                 }
                 Err(error) => return Err(error),
             };
-            let object = Object::of(&input, &upload, &chosen)?;
+            let object = Object::of(&input, &upload, &parts)?;
             let early = self.check_early(&bucket, &input.key, &input.condition, target);
             if let Err(refused) = early.await {
                 let (_, now) = self
@@ -98,17 +98,17 @@ impl Handler {
                 }
                 continue;
             }
-            let size = chosen.iter().map(|part| part.size).sum();
+            let size = parts.iter().map(|part| part.size).sum();
             let plan = self
                 .plan_upload(&input.bucket, (&bucket, &upload), size..=size)
                 .await?;
             let bytes = StoredBytes::Upload(upload.id);
-            if let Some(mut promise) = plan.promise(bytes, self.metadata.region()) {
-                promise.unlisted_parts = unlisted;
-                self.await_requirements(vec![promise], &bucket, target)
+            if let Some(mut requirement) = plan.requirement(bytes, self.metadata.region()) {
+                requirement.unlisted_parts = unlisted;
+                self.await_requirements(vec![requirement], &bucket, target)
                     .await?;
             }
-            match self.publish_parts(&input, &upload, &chosen, &object).await {
+            match self.publish_parts(&input, &upload, &parts, &object).await {
                 Ok(published) => {
                     let (key, tags) = (input.key.as_bytes(), &upload.attributes.tags);
                     let expiration = self
@@ -124,7 +124,7 @@ impl Handler {
                 Err(MetadataError::SourceChanged | MetadataError::NoSuchUpload) => {}
                 Err(MetadataError::PlainParts(numbers)) => {
                     let is_plain = |it: &&Part| numbers.binary_search(&it.part_number).is_ok();
-                    let plain: Vec<&Part> = chosen.iter().filter(is_plain).collect();
+                    let plain: Vec<&Part> = parts.iter().filter(is_plain).collect();
                     for part in plain {
                         let encrypted = self.encrypt_part(&input, (&bucket, &upload), part);
                         encrypted.boxed().await?;
@@ -140,14 +140,14 @@ impl Handler {
 
     /// Returns the encryption to report in the response. Nothing is encrypted here, so the key
     /// service is not called and the SSE-C key is optional. If a key is sent, it must be correct.
-    async fn shown(
+    async fn reported_encryption(
         &self,
         input: &CompleteMultipartUploadInput,
         upload: &Upload,
     ) -> Result<Option<AppliedEncryption>, S3Error> {
         match (&upload.attributes.encryption, &input.customer_key) {
             (Some(Encryption::CustomerKey { .. }), None) => Ok(None),
-            (Some(Encryption::Kms(stored)), None) => Ok(Some(kms::shown(stored))),
+            (Some(Encryption::Kms(stored)), None) => Ok(Some(kms::reported_encryption(stored))),
             (_, key) => Ok(self
                 .encryption_of_part(
                     upload,
@@ -155,13 +155,13 @@ impl Handler {
                     &Target::object(&input.bucket, &input.key, None),
                 )
                 .await?
-                .shown()),
+                .reported_encryption()),
         }
     }
 
     /// Returns the lifecycle expiration of a completed upload's object, if that is still the
     /// current version.
-    async fn expiration_again(
+    async fn expiration_on_retry(
         &self,
         bucket: &Bucket,
         upload: &Upload,
@@ -182,17 +182,17 @@ impl Handler {
     /// Returns the stored parts that the client lists, in the listed order.
     #[tracing::instrument(level = "debug", skip_all, fields(parts = input.parts.len()))]
     /// Also returns the sorted numbers of the unlisted parts.
-    fn chosen_parts(
+    fn listed_parts(
         input: &CompleteMultipartUploadInput,
         upload: &Upload,
         stored: Vec<Part>,
     ) -> Result<(Vec<Part>, Vec<u32>), S3Error> {
         let numbered = stored.into_iter().map(|part| (part.part_number, part));
         let mut stored: HashMap<u32, Part> = numbered.collect();
-        let mut chosen: Vec<Part> = Vec::with_capacity(input.parts.len());
+        let mut parts: Vec<Part> = Vec::with_capacity(input.parts.len());
         for listed in &input.parts {
             let number = u32::from(listed.part_number.get());
-            if chosen.last().is_some_and(|last| last.part_number >= number) {
+            if parts.last().is_some_and(|last| last.part_number >= number) {
                 return Err(S3Error::new(ErrorCode::InvalidPartOrder)
                     .with("UploadId", input.upload_id.as_str()));
             }
@@ -200,18 +200,18 @@ impl Handler {
                 .remove(&number)
                 .ok_or_else(|| invalid_part(input, listed))?;
             check_part(input, listed, &part, upload.checksum.is_some())?;
-            chosen.push(part);
+            parts.push(part);
         }
-        if chosen.is_empty() {
+        if parts.is_empty() {
             return Err(S3Error::malformed_element(
                 "CompleteMultipartUpload/Part",
                 "is missing",
             ));
         }
-        check_sizes(&chosen)?;
+        check_sizes(&parts)?;
         let mut unlisted: Vec<u32> = stored.into_keys().collect();
         unlisted.sort_unstable();
-        Ok((chosen, unlisted))
+        Ok((parts, unlisted))
     }
 
     #[tracing::instrument(level = "debug", skip_all)]
@@ -219,7 +219,7 @@ impl Handler {
         &self,
         input: &CompleteMultipartUploadInput,
         upload: &Upload,
-        chosen: &[Part],
+        parts: &[Part],
         object: &Object,
     ) -> Result<Published, MetadataError> {
         let command = CompleteUpload {
@@ -227,7 +227,7 @@ impl Handler {
             upload: upload.id,
             bucket: input.bucket.as_str().to_owned(),
             key: input.key.as_bytes().to_vec(),
-            parts: chosen
+            parts: parts
                 .iter()
                 .map(|part| (part.part_number, part.uid))
                 .collect(),
@@ -238,9 +238,9 @@ impl Handler {
         };
         match &self.mode {
             WriteMode::Direct => {
-                let place = self.among_streams(&command.bucket, &command.key);
+                let stream_position = self.position_among_streams(&command.bucket, &command.key);
                 Arrival::overtake(
-                    place,
+                    stream_position,
                     self.metadata.complete_upload(command),
                     may_have_committed,
                 )
@@ -268,15 +268,15 @@ impl Object {
         upload: &Upload,
         parts: &[Part],
     ) -> Result<Self, S3Error> {
-        let asked = convert::upload_checksum(upload.checksum.as_ref())?;
+        let requested = convert::upload_checksum(upload.checksum.as_ref())?;
         let (algorithm, kind) =
-            asked.unwrap_or((ChecksumAlgorithm::Crc64Nvme, ChecksumType::FullObject));
+            requested.unwrap_or((ChecksumAlgorithm::Crc64Nvme, ChecksumType::FullObject));
         check_type(input, kind)?;
         if kind == ChecksumType::Composite {
             check_all_listed(input, algorithm)?;
         }
-        let checksum = of_parts(algorithm, kind, parts)?;
-        if checksum.is_none() && asked.is_some() {
+        let checksum = combine_checksums(algorithm, kind, parts)?;
+        if checksum.is_none() && requested.is_some() {
             return Err(corrupt(NoPartChecksum(algorithm.as_str())));
         }
         check_claim(input, checksum.as_ref())?;
@@ -291,7 +291,7 @@ impl Object {
 
 /// Combines the parts' checksums into the object's. Returns `None` if a part has no checksum of
 /// this algorithm.
-fn of_parts(
+fn combine_checksums(
     algorithm: ChecksumAlgorithm,
     kind: ChecksumType,
     parts: &[Part],
@@ -347,10 +347,10 @@ fn check_part(
         .transpose()?;
     // If the upload specifies no algorithm, UploadPart returned the client's checksum, whose
     // algorithm may differ from the stored one.
-    let is_another = stored
+    let is_other_algorithm = stored
         .as_ref()
         .is_some_and(|stored| stored.algorithm != claimed.algorithm);
-    if stored.as_ref() == Some(claimed) || (is_another && !names_algorithm) {
+    if stored.as_ref() == Some(claimed) || (is_other_algorithm && !names_algorithm) {
         Ok(())
     } else {
         Err(invalid_part(input, listed))
@@ -452,7 +452,7 @@ fn completed(
     })
 }
 
-fn completed_before(
+fn retry_output(
     input: CompleteMultipartUploadInput,
     outcome: &CompletedUpload,
     encryption: Option<AppliedEncryption>,

@@ -28,7 +28,7 @@ use holdfast_s3::op::{
 
 use crate::ops::encryption::check_key;
 use crate::ops::error::{Target, provoked};
-use crate::ops::get::version::Found;
+use crate::ops::get::version::FoundObject;
 use crate::ops::{Handler, convert};
 
 /// Maximum number of attempts if the source disappears between the lookup and the command.
@@ -69,12 +69,12 @@ impl Handler {
                 let encrypted = self.metadata.encrypt_upload(upload.id).await;
                 encrypted.map_err(|error| target.error(error))?;
             }
-            let is_as = chosen.is_as(stored);
+            let can_share = chosen.matches_stored(stored);
             let sizes = range.end - range.start..=u64::MAX;
             let plan = self
                 .plan_upload(&input.bucket, (&bucket, &upload), sizes)
                 .await?;
-            if !is_as
+            if !can_share
                 || found.version.is_at_source()
                 || !bucket.shares_with(&found.bucket)
                 || !self
@@ -133,7 +133,7 @@ impl Handler {
     async fn part_source(
         &self,
         input: &UploadPartCopyInput,
-    ) -> Result<(Found, Range<u64>), S3Error> {
+    ) -> Result<(FoundObject, Range<u64>), S3Error> {
         let source = &input.source;
         let found = self.find_copied(source).await?;
         self.check_movable(&source.bucket, &found.bucket, &found.version)
@@ -152,22 +152,22 @@ impl Handler {
     /// Without this check, an object that is appended to itself would double its slices each time.
     async fn is_fragmented(
         &self,
-        found: &Found,
+        found: &FoundObject,
         range: Range<u64>,
         target: Target<'_>,
     ) -> Result<bool, S3Error> {
         if found.first.as_ref().is_some_and(|it| range.end <= it.len) {
             return Ok(false);
         }
-        let most = MAX_SHORT_SLICES + (range.end - range.start) / MIN_MEAN_SLICE_BYTES;
+        let max_slices = MAX_SHORT_SLICES + (range.end - range.start) / MIN_MEAN_SLICE_BYTES;
         let count = self.metadata.count_slices(found.version.uid, range).await;
-        Ok(count.map_err(|error| target.error(error))? > most)
+        Ok(count.map_err(|error| target.error(error))? > max_slices)
     }
 
     /// Returns the stored ETag and checksum if the range is exactly one part of the source.
     async fn digests_of_part(
         &self,
-        found: &Found,
+        found: &FoundObject,
         range: &Range<u64>,
         algorithm: ChecksumAlgorithm,
         target: &Target<'_>,
@@ -191,7 +191,7 @@ impl Handler {
     async fn digest(
         &self,
         input: &UploadPartCopyInput,
-        found: &Found,
+        found: &FoundObject,
         range: &Range<u64>,
         algorithm: ChecksumAlgorithm,
     ) -> Result<Option<(ETag, Checksum)>, S3Error> {
@@ -213,7 +213,7 @@ impl Handler {
         &self,
         input: &UploadPartCopyInput,
         upload: &Upload,
-        found: &Found,
+        found: &FoundObject,
         range: Range<u64>,
         etag: &ETag,
         checksum: &ObjectChecksum,
@@ -234,8 +234,8 @@ impl Handler {
 }
 
 /// Validates the range to copy. It must lie within the source and not exceed the maximum part size.
-fn source_range(asked: Option<(u64, u64)>, source_len: u64) -> Result<Range<u64>, S3Error> {
-    let range = match asked {
+fn source_range(requested: Option<(u64, u64)>, source_len: u64) -> Result<Range<u64>, S3Error> {
+    let range = match requested {
         None => 0..source_len,
         Some((first, last)) if last < source_len => first..last + 1,
         Some((first, last)) => {

@@ -47,7 +47,7 @@ impl Handler {
         self.authorize_upload(&input.bucket, &input.key, &upload)
             .await?;
         let wanted = convert::upload_checksum(upload.checksum.as_ref())?;
-        let by_whom = who_computes(wanted, input.claims.checksum.algorithm())?;
+        let checksum_source = checksum_source_of(wanted, input.claims.checksum.algorithm())?;
         let chosen = self
             .encryption_of_part(
                 &upload,
@@ -55,28 +55,30 @@ impl Handler {
                 &Target::object(&input.bucket, &input.key, None),
             )
             .await?;
-        let is_asked = !upload.lock.is_empty();
-        self.check_digest(&bucket, is_asked, &input.claims, UploadKind::Part)?;
-        let adds = WriteTarget::Part(upload.id, input.part_number.get().into());
-        self.check_quota(&bucket, body.len, adds, target).await?;
+        let has_lock = !upload.lock.is_empty();
+        self.check_digest(&bucket, has_lock, &input.claims, UploadKind::Part)?;
+        let write_target = WriteTarget::Part(upload.id, input.part_number.get().into());
+        self.check_quota(&bucket, body.len, write_target, target)
+            .await?;
         let plan = self
             .plan_upload(&input.bucket, (&bucket, &upload), body.len..=u64::MAX)
             .await?;
 
-        let (body, extra) = match by_whom {
+        let (body, extra) = match checksum_source {
             ChecksumSource::Reader => (body, None),
-            ChecksumSource::Us(algorithm) => {
+            ChecksumSource::ExtraHasher(algorithm) => {
                 let (body, hasher) = hashed(body, algorithm);
                 (body, Some(hasher))
             }
         };
         // Also compute the default checksum. A later copy into an upload without an algorithm needs
         // it, and would otherwise read the part from another region.
-        let by_default = ChecksumAlgorithm::Crc64Nvme;
-        let is_another = wanted.is_some_and(|(algorithm, _)| algorithm != by_default);
-        let (body, default_hasher) = match is_another && self.blobs.region_count() > 1 {
+        let default_algorithm = ChecksumAlgorithm::Crc64Nvme;
+        let is_other_algorithm =
+            wanted.is_some_and(|(algorithm, _)| algorithm != default_algorithm);
+        let (body, default_hasher) = match is_other_algorithm && self.blobs.region_count() > 1 {
             true => {
-                let (body, hasher) = hashed(body, by_default);
+                let (body, hasher) = hashed(body, default_algorithm);
                 (body, Some(hasher))
             }
             false => (body, None),
@@ -88,7 +90,7 @@ impl Handler {
         };
         // The client compares the response with the checksum that it sent, whichever one the upload
         // stores.
-        let answered = match input.claims.checksum.algorithm() {
+        let reported_checksum = match input.claims.checksum.algorithm() {
             Some(_) => written.digests.checksum.clone(),
             None => checksum.clone(),
         };
@@ -117,7 +119,7 @@ impl Handler {
         committed.map_err(|e| target.error(e))?;
         Ok(UploadPartOutput {
             etag,
-            checksum: Some(answered),
+            checksum: Some(reported_checksum),
             encryption: chosen.shown(),
         })
     }
@@ -132,7 +134,7 @@ impl Handler {
         let context = self.bucket_context(&input.bucket).await?;
         let mut output = parts_head(&context.access, &upload)?;
         output.abort = self
-            .abortion_of(&bucket, &upload.key, upload.created_ms)
+            .abort_notice(&bucket, &upload.key, upload.created_ms)
             .await;
         let limit = input.max_parts.min(MAX_PARTS) as usize;
         if limit == 0 {
@@ -159,24 +161,24 @@ enum ChecksumSource {
     /// The body reader, with the request's algorithm or else CRC64NVME.
     Reader,
     /// An additional hasher in this operation.
-    Us(ChecksumAlgorithm),
+    ExtraHasher(ChecksumAlgorithm),
 }
 
 /// Validates a part's checksum algorithm against its upload's, and decides where the checksum is
 /// computed.
-fn who_computes(
+fn checksum_source_of(
     wanted: Option<(ChecksumAlgorithm, ChecksumType)>,
     named: Option<ChecksumAlgorithm>,
 ) -> Result<ChecksumSource, S3Error> {
-    let by_default = ChecksumAlgorithm::Crc64Nvme;
+    let default_algorithm = ChecksumAlgorithm::Crc64Nvme;
     match (wanted, named) {
         (None, None | Some(ChecksumAlgorithm::Crc64Nvme)) => Ok(ChecksumSource::Reader),
         (Some((wanted, _)), Some(named)) if wanted == named => Ok(ChecksumSource::Reader),
-        (Some((wanted, ChecksumType::FullObject)), None) if wanted == by_default => {
+        (Some((wanted, ChecksumType::FullObject)), None) if wanted == default_algorithm => {
             Ok(ChecksumSource::Reader)
         }
-        (Some((wanted, ChecksumType::FullObject)), None) => Ok(ChecksumSource::Us(wanted)),
-        (None, Some(_)) => Ok(ChecksumSource::Us(by_default)),
+        (Some((wanted, ChecksumType::FullObject)), None) => Ok(ChecksumSource::ExtraHasher(wanted)),
+        (None, Some(_)) => Ok(ChecksumSource::ExtraHasher(default_algorithm)),
         (wanted, named) => Err(mismatch(wanted.map(|(algorithm, _)| algorithm), named)),
     }
 }
@@ -203,9 +205,9 @@ impl SideHasher {
 
 fn hashed(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBody, SideHasher) {
     let hasher = Arc::new(Mutex::new(ChecksumHasher::new(algorithm)));
-    let sees = Arc::clone(&hasher);
+    let shared = Arc::clone(&hasher);
     let stream = body.stream.inspect_ok(move |bytes| {
-        sees.lock().update(bytes);
+        shared.lock().update(bytes);
     });
     (
         ObjectBody {
@@ -260,7 +262,11 @@ mod tests {
         let cases = [
             (None, None, Some(ChecksumSource::Reader)),
             (None, Some(Crc64Nvme), Some(ChecksumSource::Reader)),
-            (None, Some(Crc32), Some(ChecksumSource::Us(Crc64Nvme))),
+            (
+                None,
+                Some(Crc32),
+                Some(ChecksumSource::ExtraHasher(Crc64Nvme)),
+            ),
             (
                 Some((Crc32, Composite)),
                 Some(Crc32),
@@ -271,7 +277,7 @@ mod tests {
             (
                 Some((Crc32, FullObject)),
                 None,
-                Some(ChecksumSource::Us(Crc32)),
+                Some(ChecksumSource::ExtraHasher(Crc32)),
             ),
             (Some((Crc32, FullObject)), Some(Crc64Nvme), None),
             (
@@ -282,13 +288,13 @@ mod tests {
         ];
         for (wanted, named, expected) in cases {
             assert_eq!(
-                who_computes(wanted, named).ok(),
+                checksum_source_of(wanted, named).ok(),
                 expected,
                 "{wanted:?} {named:?}"
             );
         }
         assert_eq!(
-            who_computes(Some((Crc32, Composite)), None)
+            checksum_source_of(Some((Crc32, Composite)), None)
                 .unwrap_err()
                 .text(),
             "Checksum Type mismatch occurred, expected checksum Type: crc32, actual checksum Type: \

@@ -67,7 +67,7 @@ impl Handler {
             (error, _) => target.error(error),
         })?;
         let abort = self
-            .abortion_of(&bucket, input.key.as_bytes(), begun.created_ms)
+            .abort_notice(&bucket, input.key.as_bytes(), begun.created_ms)
             .await;
         Ok(CreateMultipartUploadOutput {
             upload_id: convert::upload_id(begun.id)?,

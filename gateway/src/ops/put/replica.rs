@@ -119,11 +119,11 @@ impl Handler {
         &self,
         bucket: &Bucket,
         version: &Version,
-        of_regions: Option<Replication>,
+        region_state: Option<Replication>,
     ) -> Result<Option<ReplicationStatus>, S3Error> {
-        let mut of_routes = Vec::new();
+        let mut route_states = Vec::new();
         if bucket.mode.has_routes && !version.is_at_source() {
-            of_routes = self
+            route_states = self
                 .metadata
                 .route_states_of(version)
                 .boxed()
@@ -143,7 +143,7 @@ impl Handler {
         {
             return Ok(Some(ReplicationStatus::Failed));
         }
-        let has = |state| of_regions == Some(state) || of_routes.contains(&state);
+        let has = |state| region_state == Some(state) || route_states.contains(&state);
         Ok(if has(Replication::Failed) {
             Some(ReplicationStatus::Failed)
         } else if has(Replication::Pending) {

@@ -53,8 +53,8 @@ impl StreamSlots {
     async fn take(&self) -> Result<SemaphorePermit<'_>, S3Error> {
         let slot = timeout(SLOT_TIMEOUT, self.0.acquire()).await;
         slot.ok().and_then(Result::ok).ok_or_else(|| {
-            let why = "too many uploads of unknown length are running";
-            S3Error::slow_down(AbortReason::Memory, why, 1).closing()
+            let reason = "too many uploads of unknown length are running";
+            S3Error::slow_down(AbortReason::Memory, reason, 1).closing()
         })
     }
 }
@@ -99,7 +99,7 @@ impl PartReader {
 impl Handler {
     /// Returns the argument for [`Arrival::overtake`]. Every commit that replaces or deletes a
     /// key's current version uses it.
-    pub(crate) fn among_streams(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
+    pub(crate) fn position_among_streams(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
         self.request.other_write.as_ref()?.at(bucket, key)
     }
 

@@ -26,16 +26,16 @@ pub(crate) struct WritePlan {
     /// The policy, with only the rules for the object's key.
     pub(crate) policy: Policy,
     /// The regions to which the commit mode applies.
-    promised: Vec<Destination>,
+    commit_regions: Vec<Destination>,
     commit: CommitMode,
 }
 
 /// The storage policies that apply to a write.
 #[derive(Debug, Clone)]
 pub(crate) struct WritePolicies {
-    of_bucket: Policy,
+    bucket_policy: Policy,
     /// The storage class's policy, if it differs from the bucket's.
-    of_class: Option<Policy>,
+    class_policy: Option<Policy>,
 }
 
 impl Handler {
@@ -49,20 +49,20 @@ impl Handler {
     ) -> Result<WritePolicies, S3Error> {
         self.check_region(bucket)?;
         let stored = self.bucket_context(name).await?.storage_policy.clone();
-        let of_bucket = stored.ok_or_else(|| corrupt(NoPolicy(bucket.policy.clone())))?;
-        let mut of_class = None;
+        let bucket_policy = stored.ok_or_else(|| corrupt(NoPolicy(bucket.policy.clone())))?;
+        let mut class_policy = None;
         if let Some(class) = class.filter(|class| !class.is_standard()) {
-            let called = storage_class::policy_name(class.as_str());
-            if called != of_bucket.name {
-                of_class = self.policy_called(name, &called).await?;
-                if of_class.is_none() && !is_aws_class(class.as_str()) {
+            let policy_name = storage_class::policy_name(class.as_str());
+            if policy_name != bucket_policy.name {
+                class_policy = self.policy_named(name, &policy_name).await?;
+                if class_policy.is_none() && !is_aws_class(class.as_str()) {
                     return Err(StorageClass::invalid(class.as_str()));
                 }
             }
         }
         Ok(WritePolicies {
-            of_bucket,
-            of_class,
+            bucket_policy,
+            class_policy,
         })
     }
 
@@ -82,7 +82,7 @@ impl Handler {
         }
     }
 
-    pub(crate) async fn policy_called(
+    pub(crate) async fn policy_named(
         &self,
         bucket: &BucketName,
         policy: &str,
@@ -95,17 +95,17 @@ impl Handler {
     pub(crate) fn plan(
         &self,
         WritePolicies {
-            of_bucket,
-            of_class,
+            bucket_policy,
+            class_policy,
         }: WritePolicies,
         bucket: &Bucket,
         object: &Candidate<'_>,
     ) -> Result<WritePlan, S3Error> {
         let here = self.metadata.region();
         let count_others = |all: &[Destination]| all.iter().filter(|to| to.region != *here).count();
-        let all = destinations(of_class.iter().chain([&of_bucket]), bucket, object);
-        let least_commit = of_bucket.commit.max(self.commit);
-        let policy = of_class.unwrap_or(of_bucket);
+        let all = destinations(class_policy.iter().chain([&bucket_policy]), bucket, object);
+        let least_commit = bucket_policy.commit.max(self.commit);
+        let policy = class_policy.unwrap_or(bucket_policy);
         let others = count_others(&all);
         let requested = match self.commit {
             CommitMode::Async => 0,
@@ -126,7 +126,7 @@ impl Handler {
         let mut up = all.clone();
         up.retain(|to| !bucket.replication.waived.contains(&to.region));
         Ok(WritePlan {
-            promised: if count_others(&up) >= requested {
+            commit_regions: if count_others(&up) >= requested {
                 up
             } else {
                 all
@@ -156,7 +156,7 @@ impl Handler {
 impl WritePlan {
     /// For data that is written in `here`, returns the other eligible regions and how many of them
     /// must have a copy.
-    pub(crate) fn awaited(&self, here: &Region) -> (Vec<Region>, usize) {
+    pub(crate) fn awaited_regions(&self, here: &Region) -> (Vec<Region>, usize) {
         let others: Vec<Region> = self.regions().filter(|it| it != here).collect();
         let least = match self.commit {
             CommitMode::Async => 0,
@@ -168,7 +168,11 @@ impl WritePlan {
 
     /// Like `awaited_regions`, for data that is already stored in some region, so `here` counts
     /// too. Returns `None` if there is nothing to wait for.
-    pub(crate) fn promise(&self, bytes: StoredBytes, here: &Region) -> Option<CommitRequirement> {
+    pub(crate) fn requirement(
+        &self,
+        bytes: StoredBytes,
+        here: &Region,
+    ) -> Option<CommitRequirement> {
         let mut regions: Vec<Region> = self.regions().collect();
         let least = match self.commit {
             CommitMode::Async => 0,
@@ -188,12 +192,12 @@ impl WritePlan {
             regions,
             least,
             policy: self.policy.name.clone(),
-            destinations: self.promised.clone(),
+            destinations: self.commit_regions.clone(),
         })
     }
 
     fn regions(&self) -> impl Iterator<Item = Region> {
-        self.promised.iter().map(|to| to.region.clone())
+        self.commit_regions.iter().map(|to| to.region.clone())
     }
 }
 

@@ -35,7 +35,7 @@ impl Handler {
         &self,
         bucket: &Bucket,
         len: u64,
-        adds: WriteTarget<'_>,
+        write_target: WriteTarget<'_>,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
         if bucket.mode.is_deleting() {
@@ -52,15 +52,15 @@ impl Handler {
         if context.is_some_and(|it| it.access.holds_audit_log) {
             return Ok(());
         }
-        let more = Usage {
-            versions: u64::from(matches!(adds, WriteTarget::Object(_))),
+        let added = Usage {
+            versions: u64::from(matches!(write_target, WriteTarget::Object(_))),
             bytes: len,
         };
         let mut over = None;
         if !bucket.quota.is_none() {
             let used = self.metadata.bucket_stored(bucket.id).await;
             let used = used.map_err(|e| target.error(e))?;
-            over = bucket.quota.exceeded_by("bucket", used, more);
+            over = bucket.quota.exceeded_by("bucket", used, added);
         }
         if over.is_none()
             && len >= ACCOUNT_CHECK_BYTES
@@ -68,17 +68,17 @@ impl Handler {
         {
             let usage = self.metadata.account_usage(bucket.owner).await;
             let AccountUsage { quota, used } = usage.map_err(|e| target.error(e))?;
-            over = quota.exceeded_by("account", used, more);
+            over = quota.exceeded_by("account", used, added);
         }
         match over {
-            Some(over) if !self.may_replace(bucket, adds).await => Err(over_quota(over)),
+            Some(over) if !self.may_replace(bucket, write_target).await => Err(over_quota(over)),
             _ => Ok(()),
         }
     }
 
     /// Whether the write may replace an object or part, and so free some quota.
-    async fn may_replace(&self, bucket: &Bucket, adds: WriteTarget<'_>) -> bool {
-        match (bucket.versioning, adds) {
+    async fn may_replace(&self, bucket: &Bucket, write_target: WriteTarget<'_>) -> bool {
+        match (bucket.versioning, write_target) {
             (_, WriteTarget::Part(upload, number)) => {
                 let parts = self
                     .metadata

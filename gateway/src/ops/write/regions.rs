@@ -40,8 +40,11 @@ impl Handler {
         bytes: StoredBytes,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
-        match plan.promise(bytes, self.metadata.region()) {
-            Some(promise) => self.await_requirements(vec![promise], bucket, target).await,
+        match plan.requirement(bytes, self.metadata.region()) {
+            Some(requirement) => {
+                self.await_requirements(vec![requirement], bucket, target)
+                    .await
+            }
             None => Ok(()),
         }
     }
@@ -49,25 +52,25 @@ impl Handler {
     /// Like `await_regions`, for many objects. They are copied concurrently and share one deadline.
     pub(crate) async fn await_requirements(
         &self,
-        mut open: Vec<CommitRequirement>,
+        mut unmet: Vec<CommitRequirement>,
         bucket: &Bucket,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
         let deadline = Instant::now() + COPY_TIMEOUT;
-        let mut is_owed = false;
+        let mut is_queued = false;
         loop {
-            open = self
+            unmet = self
                 .metadata
-                .unmet_requirements(open)
+                .unmet_requirements(unmet)
                 .await
                 .map_err(|e| target.error(e))?;
-            let Some(CommitRequirement { regions, least, .. }) = open.first() else {
+            let Some(CommitRequirement { regions, least, .. }) = unmet.first() else {
                 return Ok(());
             };
-            if !is_owed {
-                let owed = self.metadata.owe_early(bucket.id, &open);
-                owed.await.map_err(|e| target.error(e))?;
-                is_owed = true;
+            if !is_queued {
+                let queued = self.metadata.owe_early(bucket.id, &unmet);
+                queued.await.map_err(|e| target.error(e))?;
+                is_queued = true;
             }
             if Instant::now() >= deadline {
                 let names: Vec<&str> = regions.iter().map(Region::as_str).collect();

@@ -14,7 +14,7 @@ use holdfast_sealing::Open;
 use holdfast_types::BlobLocation;
 
 use crate::ops::Handler;
-use crate::ops::get::verify::whole;
+use crate::ops::get::verify::verify_whole_object;
 
 /// A range of an object that lies in one small blob.
 pub(super) struct SmallRead {
@@ -82,7 +82,9 @@ impl Handler {
         if len == version.size {
             let all = stream::iter(bytes).map(Ok).boxed();
             // If verification fails, the fallback to GetObject reports the object's name.
-            let verified = whole(version, String::new(), all).await.ok()?;
+            let verified = verify_whole_object(version, String::new(), all)
+                .await
+                .ok()?;
             bytes = verified.try_collect().await.ok()?;
         }
         self.metrics.bytes_out.inc_by(len);
