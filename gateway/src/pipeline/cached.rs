@@ -174,15 +174,21 @@ impl Pipeline {
         let kind = route.as_ref().ok().map(|route| route.kind);
         let Some(attempt) = kind.and_then(|kind| self.attempt(kind, body.size_hint().upper()))
         else {
-            return self.answer(head, addressing, route, body, id, plan).await;
+            return self
+                .run_operation(head, addressing, route, body, id, plan)
+                .await;
         };
         let metadata = attempt.metadata.clone();
         let is_needed = move || metadata.context_status() != ContextStatus::Current;
         let (recorder, body) = Recorder::new(body, attempt.copy.num_permits(), is_needed);
-        let first =
-            attempt
-                .pipeline
-                .answer(head, addressing, route, InternalBody::new(body), id, plan);
+        let first = attempt.pipeline.run_operation(
+            head,
+            addressing,
+            route,
+            InternalBody::new(body),
+            id,
+            plan,
+        );
         let first = Box::pin(first).await;
         // A 503 reveals nothing, and validating the context would wait for an unavailable database
         // a second time.
@@ -200,7 +206,7 @@ impl Pipeline {
         match (error, recorder.rewind()) {
             (MetadataError::StaleContext, Some(body)) => {
                 let (route, body) = (Route::of(head, addressing), InternalBody::new(body));
-                Box::pin(self.answer(head, addressing, route, body, id, plan)).await
+                Box::pin(self.run_operation(head, addressing, route, body, id, plan)).await
             }
             (error, _) => Err(metadata_failure(error)),
         }

@@ -62,7 +62,7 @@ struct Sender {
 }
 
 impl Pipeline {
-    pub(super) async fn answer(
+    pub(super) async fn run_operation(
         &self,
         head: &Parts,
         addressing: &Addressing,

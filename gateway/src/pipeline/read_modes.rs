@@ -156,7 +156,8 @@ impl ReadPlan {
             (local_body, recording) = (InternalBody::new(first), Some((recorder, space)));
         }
         let route = Route::of(head, addressing);
-        match Box::pin(pipeline.answer(head, addressing, route, local_body, id, self)).await {
+        match Box::pin(pipeline.run_operation(head, addressing, route, local_body, id, self)).await
+        {
             Err(error)
                 if matches!(
                     error.code(),

@@ -304,7 +304,7 @@ async fn who_is_not_authenticated_learns_nothing_and_reaches_nothing() {
         (answer.status, answer.code()),
         (403, "SignatureDoesNotMatch")
     );
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
 }
 
 #[tokio::test]
@@ -322,7 +322,7 @@ async fn a_presigned_put_can_not_be_made_a_copy() {
             .body
             .contains("<HeadersNotSigned>x-amz-copy-source</HeadersNotSigned>")
     );
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
     let honest = bench
         .send(signed(location, "PUT", "/bucket/k", &[], b"hello"))
         .await;
@@ -368,7 +368,7 @@ async fn what_is_not_built_is_501_and_touches_nothing() {
             "{method} {uri}"
         );
     }
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
 }
 
 #[tokio::test]
@@ -382,7 +382,7 @@ async fn a_document_is_checked_before_it_is_believed() {
         "{}",
         good.body
     );
-    let asked = bench.store.asked().len();
+    let received = bench.store.received().len();
 
     let mut changed = signed(
         SignatureLocation::Headers,
@@ -417,8 +417,8 @@ async fn a_document_is_checked_before_it_is_believed() {
         (400, "MaxMessageLengthExceeded")
     );
     assert_eq!(
-        bench.store.asked().len(),
-        asked,
+        bench.store.received().len(),
+        received,
         "none of them reached the store"
     );
 }

@@ -160,8 +160,8 @@ impl Site<'_> {
 
     fn add_cors_headers(&self, response: &mut Response<ResponseBody>) {
         cors::vary(response.headers_mut());
-        let asked = cors::asked_by(&self.head.method, &self.head.headers);
-        let (Some((method, origin)), Some(bucket)) = (asked, &self.context.bucket) else {
+        let cors_request = cors::asked_by(&self.head.method, &self.head.headers);
+        let (Some((method, origin)), Some(bucket)) = (cors_request, &self.context.bucket) else {
             return;
         };
         match stored_cors_rules(bucket) {
@@ -210,13 +210,13 @@ impl Objects for Site<'_> {
             Read::Unconditional | Read::Head => HeaderMap::new(),
         };
         let operation = parse::operation(&route, &Headers::unchecked(headers), b"")?;
-        let asked = Invocation {
+        let invocation = Invocation {
             service: self.pipeline.service.as_ref(),
             context: &request,
             body: None,
             location: "",
         };
-        Box::pin(dispatch(asked, operation)).await
+        Box::pin(dispatch(invocation, operation)).await
     }
 
     fn report(&self, error: &S3Error) {

@@ -77,7 +77,7 @@ async fn a_deny_binds_the_root_key_and_is_not_quoted_to_the_client() {
     let answer = bench.ask("PUT", "/bucket/k", &[], "hello").await;
     assert_eq!((answer.status, answer.code()), (403, "AccessDenied"));
     assert!(!answer.body.contains("OnlyTls"), "{}", answer.body);
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
 }
 
 #[tokio::test]

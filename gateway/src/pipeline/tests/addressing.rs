@@ -56,7 +56,7 @@ async fn what_may_be_an_object_is_not_made_deleted_or_listed_as_a_bucket() {
             refused.body
         );
     }
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
     ask(&bench, "GET", &host, "/archive?list-type=2").await;
     assert_matches!(bench.store.last(), Operation::ListObjectsV2(_));
     // Every other host is path style.
@@ -81,8 +81,8 @@ async fn a_condition_in_a_signed_query_holds() {
         panic!("{:?}", bench.store.last());
     };
     assert_eq!(input.condition, WriteCondition::IfAbsent);
-    let asked = bench.store.asked().len();
+    let received = bench.store.received().len();
     let refused = put("/bucket/k?If-Something=1").await;
     assert_eq!((refused.status, refused.code()), (501, "NotImplemented"));
-    assert_eq!(bench.store.asked().len(), asked);
+    assert_eq!(bench.store.received().len(), received);
 }

@@ -53,7 +53,7 @@ async fn a_customers_key_comes_over_https_or_from_here() {
         let answer = put_from(&bench, client, scheme).await;
         assert_eq!((answer.status, answer.code()), (400, "InvalidRequest"));
         assert!(answer.body.contains("secure connection"), "{}", answer.body);
-        assert!(bench.store.asked().is_empty(), "{client:?}");
+        assert!(bench.store.received().is_empty(), "{client:?}");
     }
 }
 
@@ -70,7 +70,7 @@ async fn reads_and_parts_are_not_asked_to_encrypt() {
         let answer = bench.ask(method, uri, &wish, "").await;
         assert_eq!((answer.status, answer.code()), (400, "InvalidArgument"));
     }
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
     let put = bench.ask("PUT", "/bucket/k", &wish, "hello").await;
     assert_eq!(put.status, 200, "{}", put.body);
 }

@@ -737,7 +737,7 @@ async fn a_request_that_is_no_form_learns_nothing() {
         .unwrap();
     let answer = bench.send(request).await;
     assert_eq!((answer.status, answer.code()), (400, "InvalidArgument"));
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
 }
 
 /// The example of AWS's "Browser-Based Upload using HTTP POST (Using AWS Signature Version 4)".

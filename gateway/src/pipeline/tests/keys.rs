@@ -57,7 +57,7 @@ async fn what_a_key_may_not_do_is_refused_before_the_store_is_asked() {
             answer.body
         );
     }
-    assert!(bench.store.asked().is_empty());
+    assert!(bench.store.received().is_empty());
 }
 
 #[tokio::test]

@@ -85,7 +85,7 @@ async fn a_buckets_limit_is_met_exactly_and_one_more_is_refused_before_its_body(
     assert_eq!(answer.status(), 503);
     assert_eq!(answer.extensions().get(), Some(&AbortReason::RateLimit));
     assert!(!was_read.load(Ordering::SeqCst));
-    let asked = bench.store.asked().len();
+    let received = bench.store.received().len();
     let get = bench.ask("GET", "/bucket/k", &[], "").await;
     is_refused(&get, "1");
     assert!(get.body.contains(
@@ -96,7 +96,7 @@ async fn a_buckets_limit_is_met_exactly_and_one_more_is_refused_before_its_body(
     assert_eq!((head.status, head.body.as_str()), (503, ""));
     assert_eq!(head.header("retry-after"), Some("1"));
     is_refused(&ask_by_other(&bench, "GET", "/bucket").await, "1");
-    assert_eq!(bench.store.asked().len(), asked);
+    assert_eq!(bench.store.received().len(), received);
     // Other buckets are not affected.
     for uri in ["/another/k", "/bucket-2/k", "/"] {
         assert_ne!(bench.ask("GET", uri, &[], "").await.status, 503, "{uri}");
@@ -154,14 +154,14 @@ async fn without_a_good_signature_nobodys_limit_is_used_up() {
         let mut form = draft();
         form.secret = "not the secret";
         assert_eq!(form.send(&bench).await.code(), "SignatureDoesNotMatch");
-        let asked = Request::builder()
+        let request = Request::builder()
             .method("OPTIONS")
             .uri("/bucket/k")
             .header("host", HOST)
             .header("origin", "https://page.example")
             .header("access-control-request-method", "GET");
         assert_eq!(
-            bench.send(asked.body(Vec::new()).unwrap()).await.status,
+            bench.send(request.body(Vec::new()).unwrap()).await.status,
             403
         );
     }
@@ -179,12 +179,12 @@ async fn presigned_requests_and_forms_are_held_to_the_limits_too() {
     assert_eq!(bench.send(presigned()).await.code(), "NoSuchKey");
     assert_eq!(draft().send(&bench).await.status, 204);
     is_refused(&bench.send(presigned()).await, "1");
-    let asked = bench.store.asked().len();
+    let received = bench.store.received().len();
     let form = draft().send(&bench).await;
     is_refused(&form, "1");
     // The form's file was not read.
     assert_eq!(form.header("connection"), Some("close"));
-    assert_eq!(bench.store.asked().len(), asked);
+    assert_eq!(bench.store.received().len(), received);
     pass_ms(500).await;
     assert_eq!(draft().send(&bench).await.status, 204);
 }

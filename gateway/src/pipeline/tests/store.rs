@@ -56,7 +56,7 @@ fn caller(key: &str) -> Option<Arc<Caller>> {
 pub(super) struct RecordingStore {
     /// The policy of all buckets.
     policy: Mutex<Option<Arc<AccessPolicy>>>,
-    asked: Mutex<Vec<Operation>>,
+    received: Mutex<Vec<Operation>>,
     object: Mutex<Option<(PutObjectInput, ObjectHead, Bytes)>>,
     cors: Mutex<Option<(BucketName, CorsConfiguration)>>,
 }
@@ -107,12 +107,12 @@ impl RecordingStore {
         }
     }
 
-    pub(super) fn asked(&self) -> Vec<Operation> {
-        self.asked.lock().unwrap().clone()
+    pub(super) fn received(&self) -> Vec<Operation> {
+        self.received.lock().unwrap().clone()
     }
 
     pub(super) fn last(&self) -> Operation {
-        self.asked().pop().unwrap()
+        self.received().pop().unwrap()
     }
 
     pub(super) fn published(&self) -> bool {
@@ -120,7 +120,7 @@ impl RecordingStore {
     }
 
     fn record(&self, operation: Operation) {
-        self.asked.lock().unwrap().push(operation);
+        self.received.lock().unwrap().push(operation);
     }
 
     /// Returns the headers and data of the requested object.
