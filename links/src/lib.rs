@@ -1,7 +1,10 @@
-//! Imports from other stores, and replication to other buckets.
+//! Imports from other stores, and replication to other buckets. A *link* is the stored address and
+//! key of another S3 service. A *route* is a bucket and one destination bucket to which it is
+//! replicated.
 //!
-//! [`Engine::run_import`] and [`Engine::run_route`] each do one piece of work and return; the [`workers`] decide when.
-//! Objects here are read and written through the gateway, in the name of their bucket's owner.
+//! [`Engine::run_import`] and [`Engine::run_route`] each do one piece of work and return; the
+//! [`workers`] decide when. Objects here are read and written through the gateway, in the name of
+//! their bucket's owner.
 
 mod import;
 mod link;

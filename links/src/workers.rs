@@ -1,4 +1,9 @@
-//! The workers `import` and `links`. Their steps only start and cancel jobs.
+//! The background workers `import` and `links`. Their steps only start and cancel jobs.
+//!
+//! `import` runs one job for each bucket that is being copied from another S3 service. `links` runs
+//! one for each *route*: a bucket and one destination to which it is replicated. A *link* is the
+//! stored address and key of another service. Each worker runs in one process at a time, which
+//! holds its *lease*.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Detects that MinIO is running on the volume, or has run again. MinIO holds no lock that would
-//! show this.
+//! Detects that MinIO is running on the *volume* (its drive folders), or has run again. MinIO holds
+//! no lock that would show this.
 //!
 //! Each start recreates `.minio.sys/tmp`, each write passes through it, and an idle server tests
 //! its drives there every 15 seconds.

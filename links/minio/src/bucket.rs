@@ -1,4 +1,5 @@
-//! The buckets of a volume, and their settings.
+//! Reads the buckets and their settings from the drive folders of a stopped MinIO (its *volume*). A
+//! *set* is one of its erasure sets: the drives that share the shards of an object.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,9 @@
-//! The sorted names of a folder's subfolders, on all drives.
+//! Lists the subfolders of a folder in sorted order, merged over all of MinIO's drives. Bucket
+//! listings use it.
 //!
-//! A file system lists a folder in no order, so each page of a listing would read all of it again. The names of large
-//! folders are therefore kept for a while. Memory is bounded: a larger folder is read once for each window of names.
+//! A file system lists a folder in no order, so each page of a listing would read all of it again.
+//! The names of large folders are therefore kept for a while. Memory is bounded: a larger folder is
+//! read once for each *window*, a contiguous range of its names.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

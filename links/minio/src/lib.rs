@@ -1,8 +1,10 @@
-//! Reads the folders of a stopped MinIO: its objects, bucket settings, server settings and users.
+//! Reads the drive folders of a stopped MinIO (its *volume*): its objects, bucket settings, server
+//! settings and users.
 //!
-//! Nothing is changed, except by [`Volume::remove_key`] and [`Volume::retire`]. Every block is checked against MinIO's
-//! checksum and rebuilt from parity if necessary. A missing drive or a damaged file never counts as proof that a key is
-//! absent. All calls block. `docs/internals/minio-volume.md` describes the format, which was derived from real files.
+//! Nothing is changed, except by [`Volume::remove_key`] and [`Volume::retire`]. Every block is
+//! checked against MinIO's checksum and rebuilt from parity if necessary. A missing drive or a
+//! damaged file never counts as proof that a key is absent. All calls block.
+//! `docs/internals/minio-volume.md` describes the format, which was derived from real files.
 
 mod activity;
 mod bucket;

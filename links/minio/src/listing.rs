@@ -1,7 +1,8 @@
-//! Lists a bucket in the order of its keys, by a walk over its folders.
+//! Lists a bucket in the order of its keys, by a walk over the folders in which MinIO stores them.
 //!
-//! The folder `a` can hold the key `a` and keys that begin with `a/`. Other names sort between those, as in `a`, `a-b`,
-//! `a/b`, `a0`. So a folder's content waits until the walk has passed `a/`. Unlike MinIO, this lists `a/b` beside `a`.
+//! The folder `a` can hold the key `a` and keys that begin with `a/`. Other names sort between
+//! those, as in `a`, `a-b`, `a/b`, `a0`. So a folder's content waits until the walk has passed
+//! `a/`. Unlike MinIO, this lists `a/b` beside `a`.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 

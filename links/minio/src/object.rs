@@ -1,4 +1,7 @@
-//! A version as a client of MinIO sees it, and its bytes.
+//! Presents a version in MinIO's files as a client of MinIO would see it, and reads its bytes.
+//!
+//! A read is a chain of [`Pieces`] streams: the erasure-coded blocks of a part, then decryption and
+//! decompression if the version needs them.
 
 use std::io;
 use std::ops::Range;

@@ -1,8 +1,10 @@
-//! Deletes the files of keys that are safely stored elsewhere, and finds the files that no listing
-//! shows.
+//! Deletes MinIO's files of keys that are safely stored elsewhere, and finds the files that no
+//! listing shows.
 //!
-//! Only the files of accepted versions are ever deleted. Remnants (versions on too few drives),
-//! loose files and open uploads stay.
+//! Only the files of *accepted* versions, which enough drives have to be readable, are ever
+//! deleted. *Remnants* (versions on too few drives), loose files and open uploads stay. Once all
+//! buckets are moved, the volume is *retired*: MinIO's own folder is renamed, so that MinIO can't
+//! start on it again.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The server's settings, which `mc admin config set` stores in the volume.
+//! Reads the settings of a stopped MinIO server, which `mc admin config set` stores in its drive
+//! folders.
 
 use std::collections::BTreeMap;
 

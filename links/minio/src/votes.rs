@@ -1,4 +1,5 @@
-//! Determines a key's versions from drives that may disagree.
+//! Determines a key's versions from the `xl.meta` files on MinIO's drives, which may disagree. Each
+//! drive's record counts as one vote.
 //!
 //! A write that MinIO acknowledged is on at least as many drives as it has data shards, and on a
 //! majority. So a version with enough shards is *accepted*. One with fewer is a *remnant*, unless

@@ -1,7 +1,13 @@
-//! Records how a key differs from the source, and carries out the operator's choice.
+//! Records how a key differs from the source of an import, and carries out the operator's choice.
 //!
-//! A key with a recorded difference is compared byte by byte in every pass, so only a repair or a
-//! choice clears the record.
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. A [`Finding`] is a difference in one version. All findings of a key share one stored
+//! record, for which the operator can choose to keep the state `here`, the one `there` at the
+//! source, or `both`, which accepts the difference.
+//!
+//! A key with a record is compared byte by byte in every *pass* (a walk over the source's listing),
+//! so only a repair or a choice clears the record.
 
 use futures::FutureExt;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
@@ -29,6 +35,7 @@ pub(super) enum Cause {
     AfterSwitch,
     /// The source has an older object than the one that was copied.
     Older(ImportPlace),
+    /// The version's tags or object lock differ. `theirs` are those at the source.
     Labels {
         theirs: Seen,
         is_conflict: bool,
@@ -41,11 +48,11 @@ pub(super) enum Cause {
     Absent,
     /// The version is lost here, and can't be imported again.
     Lost,
-    /// An old version of a mirrored key that only the source has. It can't be ordered among the
-    /// versions here.
+    /// An old version that only the source has, of a key whose local changes are sent back to the
+    /// source. It can't be ordered among the versions here.
     Unknown,
-    /// An old version that the mirror sent has since been given these tags or this lock at the
-    /// source.
+    /// An old version that was sent back to the source has since been given these tags or this lock
+    /// there.
     RelabelledCopy(Seen),
 }
 
@@ -57,7 +64,7 @@ pub(super) struct Finding {
     pub(super) own: Option<Version>,
 }
 
-/// A key's contribution to the tally.
+/// The result for one key, which is added to the totals of the pass.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) problem: Option<String>,
@@ -191,7 +198,8 @@ const fn keeps_here(record: &DifferenceRecord) -> bool {
 }
 
 impl KeySync<'_> {
-    /// Compares the key for a pass, and brings its record up to date.
+    /// Compares the key for a pass, carries out a recorded choice, and brings the key's record up
+    /// to date.
     pub(super) async fn settle(
         &self,
         mut listed: Option<(Vec<Version>, KeyState)>,

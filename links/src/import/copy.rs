@@ -1,4 +1,8 @@
 //! Copies one version from the source, by the gateway's ordinary operations.
+//!
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. A copy normally keeps the version id, ETag and date that the source has. Its bytes are
+//! checked against the ETag or checksum wherever the source's kind of ETag allows that.
 
 use std::ops::Range;
 
@@ -23,6 +27,7 @@ use super::source::{PAGE_LEN, Source};
 use crate::Engine;
 use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 
+/// How a version is written here.
 pub(super) enum Placement {
     /// As an imported version, with the id, ETag and date that it has at the source.
     Import(ImportPlace),

@@ -1,9 +1,12 @@
 //! Handles imported copies whose version the source no longer has.
 //!
-//! Until the switch, clients do not see such a copy, and a sync with `--delete` removes it. A
-//! delete can't be distinguished from a lost drive or a rollback, so the bytes always move to
-//! another bucket. The copy stays visible, as a conflict, if the source shows signs of a rollback,
-//! if it looks wiped, or if clients may have relied on the copy since the switch.
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. Until then, such a copy is *hidden* from clients, and `import sync --delete` removes it.
+//! A delete can't be distinguished from a lost drive or a rollback, so the bytes are always *set
+//! aside*: they move to another bucket. The copy stays visible, as a conflict, if the source shows
+//! signs of a rollback, if it looks wiped, or if clients may have relied on the copy since the
+//! switch.
 
 use std::collections::BTreeMap;
 

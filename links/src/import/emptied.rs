@@ -1,7 +1,10 @@
-//! Detects a source that was wiped, or whose address now leads to another store.
+//! Detects that the source of an import was wiped, or that its address now leads to another store.
 //!
-//! A comparison with such a source would find nothing missing, and `sync --delete` would remove the only copies.
-//! It need not be empty: the mirror and clients may have written to it since.
+//! A comparison with such a source would find nothing missing, and `import sync --delete` would
+//! remove the only copies. The source need not be empty: clients, or this store's mirror of local
+//! changes, may have written to it since. So each *pass* (a walk over the source's listing) first
+//! looks for a version that it knows from before. An *awaited* key is one that an earlier pass
+//! listed but did not copy.
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{ImportJob, KeyState, PassCursor};

@@ -1,4 +1,9 @@
-//! Checks that the source is still the same bucket, and has not been rolled back.
+//! Checks that the source of an import is still the same bucket, and has not been rolled back to an
+//! earlier state.
+//!
+//! The answers decide whether an object that is missing at the source counts as deleted there, or
+//! as lost. A *pass* is one walk over the listing of the source. The *switch* is the moment from
+//! which, according to the operator, no client writes to the source.
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{KeyState, PassCursor};
@@ -15,7 +20,7 @@ use crate::remote::{Result, TransferError};
 /// The signs of a rollback in one listing of the whole source.
 #[derive(Default)]
 pub(super) struct History {
-    /// The newest version that was written before any unresolved loss.
+    /// The source's newest version from the time when it was last known to be complete.
     witness: Option<Version>,
     /// The source has an older object or setting than the one that was copied.
     has_older_state: bool,

@@ -1,4 +1,9 @@
-//! The three-way merge of a version's labels: its tags, retention and legal hold.
+//! Merges a version's *labels* (its tags, retention and legal hold) between this store and the
+//! source of an import.
+//!
+//! The merge is three-way: `base` has the labels as last imported, `ours` those here, and `theirs`
+//! those at the source. Each label is taken from the side that changed it. If both did, or if the
+//! source looks rolled back, the result is a conflict for the operator.
 
 use holdfast_metadata::imports::Seen;
 use holdfast_metadata::model::{LockState, RetentionMode, Version};
@@ -7,7 +12,8 @@ use crate::Engine;
 use crate::remote::Result;
 
 impl Engine {
-    /// The labels that an imported version has when the import finishes.
+    /// Returns the labels that an imported version will have when the import finishes. Until then,
+    /// a compliance retention is stored in a weaker mode.
     pub(super) async fn labels_of(&self, own: &Version) -> Result<Seen> {
         let mut labels = Seen::from(own);
         if let Some(retention) = &mut labels.lock.retention

@@ -1,8 +1,9 @@
-//! Finds objects that clients wrote to the source after its import had finished.
+//! Finds objects that clients wrote to a bucket at another S3 service (the *source*) after its
+//! import into this store had finished.
 //!
 //! Dates are not enough: AWS dates a multipart object by the start of its upload, and lists whole
-//! seconds. So the last pass records the versions that it compares, and every other version counts
-//! as late.
+//! seconds. So the import's last *pass* (a walk over the source's listing) records the versions
+//! that it compares, and every other version counts as late.
 
 use std::collections::BTreeSet;
 
@@ -77,7 +78,8 @@ impl Engine {
         };
         let page = Page::list(&source, &from).await?;
         let compared = self.compared(&import, &source, &page).await?;
-        // The mirror's own earlier writes stay as old versions there, and may have neither a version nor a receipt here.
+        // A mirror sends this store's changes back to the source. Its earlier writes stay as old
+        // versions there, and this store may no longer have any record of them.
         let checks_old_versions = mirror.is_none() && matches!(compared, Compared::Recorded(_));
         let mut found = LateWrites {
             next: page.next,

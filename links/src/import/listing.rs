@@ -1,8 +1,13 @@
-//! Listings that merge a bucket with the source of its import.
+//! Lists a bucket that is being imported, by merging its local rows with the listing of the other
+//! S3 service (the *source*).
 //!
 //! The order of reads is: the source, then which of its keys have local state, then the local rows.
 //! Keys only move from the source to this store, so a key that is copied in between is found twice
 //! and never missed.
+//!
+//! A client's change here *overrides* the source's version. All other keys follow the source until
+//! the *switch*, from which no client writes there. So a local *copy* is hidden if the source has
+//! deleted its version.
 
 mod minio;
 

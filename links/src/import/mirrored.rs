@@ -1,5 +1,10 @@
-//! Adds the mirror's differences to the result of a pass. The mirror itself compares the keys that
-//! it has written to the source.
+//! Compares keys that an import's mirror has taken over, and adds the mirror's differences to the
+//! result of a pass.
+//!
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. A *mirror* sends local changes back to the source. It *detaches* each key that it sends
+//! from the import, and from then on compares that key's current version itself. Old versions are
+//! compared here. A *pass* is one walk over the listing of the source.
 
 use std::time::Duration;
 

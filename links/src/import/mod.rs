@@ -8,10 +8,11 @@
 //! - `pass` walks the source and calls `sync_key`, which calls `copy` and `labels`.
 //! - `choices` records the differences that remain.
 //! - `deleted` handles copies that the source no longer has.
-//! - `volume_pass` copies from MinIO's volume as far as `space` allows. In a `release` it also
+//! - `volume::pass` copies from MinIO's volume as far as `space` allows. In a `release` it also
 //!   deletes MinIO's files, and `release_space` forecasts the space for that.
 //! - `returned` finds the conflicts after MinIO has run again.
 //!
+//! The *volume* is the set of drive folders of a stopped MinIO, which can be a source too.
 //! [`holdfast_metadata::imports`] states the rules that all of them rely on.
 
 mod choices;

@@ -1,7 +1,14 @@
-//! The background work of an import: one walk over the source's listing for each phase.
+//! Runs the background work of an import, which copies a bucket from another S3 service (the
+//! *source*).
 //!
-//! Keys are worked on in parallel and counted in order. The cursor is saved at the ends of pages, so a pass that
-//! resumes compares some keys again and copies none twice.
+//! Each phase (counting, copying, verifying, finishing) is one *pass*: a walk over the source's
+//! listing, whose totals are the *tally*. Keys are worked on in parallel and counted in order. The
+//! cursor is saved at the ends of pages, so a pass that resumes compares some keys again and copies
+//! none twice.
+//!
+//! The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. The source can also be the drive folders of a stopped MinIO (its *volume*), whose files
+//! a *release* deletes once they are copied.
 
 pub(crate) mod page;
 mod progress;
@@ -60,7 +67,8 @@ struct Walk {
     source: Source,
     /// `None` if the walk only counts keys.
     mode: Option<Mode>,
-    /// Limits the keys that wait for the link's slots, so that a mirror's key does not queue behind [`KEYS_AHEAD`] others.
+    /// Limits the keys that wait for the connection's transfer slots, so that replication over the
+    /// same connection does not queue behind [`KEYS_AHEAD`] keys.
     turns: Semaphore,
     /// A key was still unreadable after [`OUTAGE_PAUSES`], so later ones don't wait.
     has_stopped_waiting: AtomicBool,

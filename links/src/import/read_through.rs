@@ -1,7 +1,12 @@
-//! Clients' reads and writes during an import.
+//! Serves clients' reads, and prepares their writes, in a bucket that is being imported from
+//! another S3 service (the *source*).
 //!
-//! Until a sync after the switch has ended, the source is authoritative for each key that no client
-//! has changed here.
+//! The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. Until a sync after the switch has ended, the source is authoritative for each key that
+//! no client has changed here. A local change *overrides* the source's version. The source's
+//! versions that clients have read are recorded as *seen*, so that replacing them later is no
+//! conflict. A version's *labels* are its tags and object lock. A *mirror* sends local changes back
+//! to the source.
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_gateway::ops::transfer::{SourceLookup, provoked};

@@ -1,4 +1,5 @@
-//! Implements the interface through which the gateway reads the source of an import.
+//! Implements [`ImportSource`], through which the gateway reaches the S3 service from which a
+//! bucket is being imported. Each method forwards to the [`Engine`](crate::Engine).
 
 use std::ops::Range;
 

@@ -1,4 +1,8 @@
-//! Reads the settings of a source bucket, and gives them to the bucket here at the start of its import.
+//! Reads the settings (versioning, policy, lifecycle and so on) of a bucket at another S3 service,
+//! the *source*, and gives them to the bucket here at the start of its import.
+//!
+//! Each setting is a document, as in the S3 API. A setting that can't be imported is an *obstacle*,
+//! which keeps the import from starting. Lesser differences become *notes* for the operator.
 
 pub(crate) mod follow;
 mod foreign_tags;

@@ -1,4 +1,9 @@
-//! Reads from the source bucket of an import.
+//! Lists and reads the *source* of an import: the bucket at another S3 service, or in the drive
+//! folders of a stopped MinIO (its *volume*), that is being copied here.
+//!
+//! The quirks of MinIO, AWS and SeaweedFS are handled here, so that the rest of the import sees
+//! plain [`Version`]s. A *pass* is one walk over the listing of the source. The *switch* is the
+//! moment from which, according to the operator, no client writes to the source.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The start of an import, and its dry run.
+//! Starts an import, or previews it in a dry run.
+//!
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. The start checks that the bucket here is empty, copies the source's settings and stores
+//! the job. A background worker then copies the objects.
 
 use std::sync::Arc;
 

@@ -1,4 +1,11 @@
-//! The operator's steps after the start of an import.
+//! Plans the operator's commands on a running import: `sync`, `verify`, `finish`, `release` and
+//! `stop`.
+//!
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. Each command moves it to a new phase, which a worker runs as one *pass* over the source's
+//! listing. The *switch* is the moment from which, according to the operator, no client writes to
+//! the source. The source can be the drive folders of a stopped MinIO (its *volume*), whose files a
+//! *release* deletes once they are copied.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::imports::{Import, ImportPhase, Pass};

@@ -1,7 +1,15 @@
-//! Compares the versions of one key with the source's.
+//! Compares the versions of one key with those at the source of an import, and copies the missing
+//! ones.
 //!
-//! A client's local change is kept, and all other keys follow the source. A change at the source
-//! that is later than a local change, or than the switch, is a [`Finding`].
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. A client's local change is kept, and *overrides* the source's version. All other keys
+//! follow the source. A change at the source that is later than a local change, or than the switch,
+//! is returned as a [`Finding`] for the operator.
+//!
+//! A *mirror* sends local changes back to the source. The keys that it has sent are *detached*: the
+//! source no longer affects them. In the code, `theirs` is a version at the source and `own` is one
+//! here.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -31,6 +39,7 @@ pub(super) enum Depth {
     Bytes,
 }
 
+/// What a comparison examines, and what it may change.
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
     /// Whether differences are repaired by copying, instead of being reported.
@@ -83,6 +92,7 @@ pub(super) struct Comparison {
     pub(super) needs_mirror: bool,
 }
 
+/// The comparison of one key.
 #[derive(Clone, Copy)]
 pub(super) struct KeySync<'a> {
     pub(super) engine: &'a Engine,

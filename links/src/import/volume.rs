@@ -1,4 +1,5 @@
-//! Imports from the folders of a stopped MinIO, and the release of MinIO's files.
+//! Imports from the drive folders of a stopped MinIO (its *volume*), and the *release*, which
+//! deletes MinIO's files once they are copied.
 
 pub(crate) mod pass;
 pub(crate) mod release;

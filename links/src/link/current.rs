@@ -1,8 +1,13 @@
-//! The only code that replaces or deletes a destination's current object.
+//! The only replication code that replaces or deletes a destination's current object.
 //!
-//! It replaces only an object that this store last saw or wrote there, or one that an operator has
-//! chosen to discard. Writes are conditional where the destination supports that, because an upload
-//! can take hours.
+//! "Here" is this store, and "there" is the destination of the replication. A *receipt* records the
+//! id, ETag, tags and lock with which a version arrived there. The receipt `SEEN` is that of the
+//! destination's current object as this store last saw or wrote it. Only such an object is
+//! replaced, or one that an operator has chosen to discard. Anything else is reported as a
+//! [`Dispute`]. Writes are conditional where the destination supports that, because an upload can
+//! take hours.
+//!
+//! A *mirror* is the replication of an imported bucket back to its source.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,8 @@
-//! Finds the objects that only the destination has: those written there, or lost by a restore here.
+//! Finds the objects that only the destination of a replication has: those written there, or lost
+//! by a restore here.
+//!
+//! As part of the periodic comparison, the destination's listing is added to the queue of keys to
+//! check. Such an object is reported, and never deleted.
 
 use holdfast_s3_client::{ListRequest, Marker, Page};
 

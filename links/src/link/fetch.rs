@@ -1,5 +1,8 @@
-//! Carries out an operator's choice to keep the destination's object, by an ordinary conditional
-//! write to the local bucket.
+//! Resolves a replication conflict in favor of the destination: downloads its object and stores it
+//! by an ordinary conditional write to the local bucket.
+//!
+//! "Here" is this store, and "there" is the destination of the replication. A *receipt* records
+//! that a version is at the destination. The new version gets one, so that it is not sent back.
 
 use std::ops::Range;
 
@@ -57,7 +60,8 @@ impl Reconciler<'_> {
         changes.push((Receipt::SEEN, receipt.clone()));
         changes.extend(new.map(|it| (it.uid, Some(receipt.unwrap_or_default()))));
         self.save(changes).await?;
-        // This visit does not know the new version, and would remove its receipt as that of a deleted one.
+        // This run does not know the new version, and would remove its receipt as that of a deleted
+        // one.
         self.receipts
             .retain(|uid, _| new.is_none_or(|it| it.uid != *uid));
         Ok(())

@@ -1,4 +1,11 @@
-//! Sends a key's versions to a destination at which each write becomes current, so they must go oldest first.
+//! Replicates a key's versions to an ordinary S3 destination. Each write becomes current there, so
+//! they must go oldest first.
+//!
+//! "Here" is this store, and "there" is the destination of the replication. A *receipt* records the
+//! id, ETag, tags and lock with which a version arrived there. The receipt `SEEN` is that of the
+//! destination's current object as this store last saw it, and `IN_FLIGHT` that of an upload whose
+//! response may have been lost. A version that the destination already has, for example from
+//! another tool, is *adopted*: it gets a receipt without being sent.
 
 use std::collections::HashSet;
 

@@ -1,6 +1,9 @@
-//! Stops the requests of a worker whose lease may have passed to another, as after a long pause of its process.
+//! Stops the replication requests of a worker whose lease may have passed to another, as after a
+//! long pause of its process. The *lease* is the time-limited right of one process to run the
+//! replication.
 //!
-//! A destination can't check the lease, and a late write would put an old version on top of the other worker's.
+//! A destination can't check the lease, and a late write would put an old version on top of the
+//! other worker's.
 
 use async_trait::async_trait;
 use futures::StreamExt;

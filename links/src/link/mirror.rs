@@ -1,4 +1,10 @@
-//! Makes a key's current object at the source of an import the same as here. Clients may still write to the source.
+//! The *mirror*: makes a key's current object at the source of an import the same as here, so that
+//! clients can go back to the source.
+//!
+//! Clients may still write to the source until the *switch*, so its object is replaced only if this
+//! store has seen it. A *receipt* is the record of that: `SEEN` for the source's current object as
+//! last seen or written, `READ` for one that a client has read through this store, and one for each
+//! version that was sent. In the code, "there" is the source.
 
 use futures::FutureExt;
 use holdfast_metadata::MetadataError;

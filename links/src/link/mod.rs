@@ -7,7 +7,8 @@
 //! `route` processes a route's queue, and `visit` hands each key to `in_order`, `replicas` or
 //! `mirror`. Those change existing objects only through `current` and `tags_and_lock`, which
 //! replace only state that this store last saw or wrote there. Every other difference goes into the
-//! `report`. If the destination is a Holdfast, its gateway's `receive` handles the requests.
+//! `report`. If the destination is a Holdfast, its gateway's `ops/put/replica.rs` handles the
+//! writes.
 
 mod current;
 mod extra_keys;

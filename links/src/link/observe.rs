@@ -1,4 +1,8 @@
-//! Reads the state of a key at the destination.
+//! Reads the state of a key at the destination of a replication, compares it with a local version,
+//! and checks whether a version may be sent.
+//!
+//! A [`Visit`] is the work on one key, and "there" is the destination. A [`Receipt`] is an object's
+//! id, ETag, tags and lock there, either as observed now or as recorded when it was sent.
 
 use bytes::{Buf, Bytes};
 use futures::TryStreamExt;

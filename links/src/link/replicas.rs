@@ -1,5 +1,10 @@
-//! Sends a key's versions to another Holdfast, which orders them itself and refuses an id that it
-//! already has.
+//! Replicates a key's versions to another Holdfast, which keeps their ids and dates, orders them
+//! itself, and refuses an id that it already has.
+//!
+//! "Here" is this store, and "there" is the destination of the replication. A *receipt* records the
+//! id, ETag, tags and lock with which a version arrived there. A version that the destination
+//! already has is *adopted*: it gets a receipt without being sent. A remaining difference is
+//! reported as a `Dispute`.
 
 use futures::FutureExt;
 use holdfast_gateway::ops::transfer::replica_id;

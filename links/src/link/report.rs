@@ -1,8 +1,9 @@
-//! The differences that one visit finds, and the operator's choice for them.
+//! Collects the differences that replication finds between one key here and at the destination
+//! ("there"), and looks up the operator's choice of a side.
 //!
-//! A key has one record. Its fingerprint has a word `THERE:HERE` for each finding, with a digest of
-//! each side's state. A choice stays valid while the state that it discards is unchanged, so it
-//! also works for a key that is written often.
+//! A key has one stored record. Its *fingerprint* has a word `THERE:HERE` for each finding, with a
+//! digest of each side's state. A choice stays valid while the state that it discards is unchanged,
+//! so it also works for a key that is written often.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -15,7 +16,8 @@ use uuid::Uuid;
 
 use crate::remote::Result;
 
-/// The first word of a fingerprint if the comparison included replicas. Later visits must include them too.
+/// The first word of a fingerprint if the comparison included replicas. Later comparisons must
+/// include them too.
 const WITH_REPLICAS: &str = "replicas ";
 
 pub(super) struct Report {

@@ -1,5 +1,9 @@
-//! Processes the queue of one route. A key is never visited twice at once, which keeps its versions
-//! in order.
+//! Processes the queue of changed keys of one *route*: a bucket and one destination bucket to which
+//! it is replicated.
+//!
+//! A *visit* brings one key up to date at the destination. A key is never visited twice at once,
+//! which keeps its versions in order. A periodic *comparison* queues all keys again. A *mirror* is
+//! a route that sends an imported bucket's changes back to its source.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -44,7 +48,8 @@ pub(super) struct OpenRoute {
     pub(super) is_holdfast: bool,
     /// Whether the destination has refused a condition that was true: on a delete, and on an upload.
     pub(super) lacks_conditions: [AtomicBool; 2],
-    /// For a mirror: the source's objects up to this date count as seen even without a receipt.
+    /// For a mirror: when the import began. Clients here could see the source's objects up to this
+    /// date, so they may be replaced.
     pub(super) shown_until_ms: OnceCell<Option<u64>>,
     has_default_kms: OnceCell<bool>,
     is_minio: OnceCell<bool>,

@@ -1,4 +1,8 @@
-//! The writes to a destination. Each body has a `Content-MD5`, so the destination verifies what it stores.
+//! Uploads and deletes objects at the destination of a replication. Each body has a `Content-MD5`,
+//! so the destination verifies what it stores.
+//!
+//! A [`Visit`] is the work on one key. Each write returns a [`Receipt`]: the id, ETag, tags and
+//! lock with which the version arrived.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

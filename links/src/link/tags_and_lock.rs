@@ -1,7 +1,10 @@
-//! Updates the tags, the legal hold and the retention of versions that have arrived.
+//! Updates the tags, the legal hold and the retention of versions that are already replicated to a
+//! destination ("there").
 //!
-//! Each of the three is replaced only if the destination still has the value in the receipt. S3 has no conditional
-//! request for them, so they are read just before. A retention is never weakened.
+//! Each of the three is replaced only if the destination still has the value in the version's
+//! *receipt*, which records what this store last sent. Any other value is a conflict for the
+//! operator. S3 has no conditional request for them, so they are read just before. A retention is
+//! never weakened.
 
 use holdfast_gateway::ops::transfer::{self, shown_lock};
 use holdfast_metadata::links::{Choice, DifferenceKind, Receipt};

@@ -1,4 +1,10 @@
-//! Brings one key up to date at a route's destination, and records the differences that remain.
+//! Brings one key up to date at the destination of a replication, and records the differences that
+//! remain. One such run is a *visit*.
+//!
+//! A *route* is a bucket and one destination bucket. A *mirror* is a route back to the source of an
+//! import. A *receipt* records that a version has arrived, and with which id, ETag, tags and lock.
+//! A version that can't be sent is *left out* and reported. The sending itself is in `in_order`,
+//! `replicas` and `mirror`.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,7 @@
-//! Shared by imports and links: connections to other stores.
+//! Connections to other S3 services, shared by imports and replication.
+//!
+//! A *link* is the stored address and key of such a service. A process opens one [`Remote`] per
+//! link, which carries that link's limits on concurrency and bandwidth.
 
 mod description;
 pub(crate) mod encoded_words;

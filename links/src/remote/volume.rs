@@ -1,4 +1,5 @@
-//! The folders of a stopped MinIO as a [`Transport`] that answers reads as that MinIO would.
+//! The drive folders of a stopped MinIO (its *volume*) as a [`Transport`] that answers reads as
+//! that MinIO would.
 //!
 //! Listings don't pass through it: an import calls [`MinioVolume::list`].
 

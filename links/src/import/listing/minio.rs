@@ -1,9 +1,10 @@
-//! Repairs the pages that MinIO cuts short.
+//! Repairs the listing pages that MinIO cuts short, when it is the source of an import.
 //!
-//! MinIO answers a listing from its cache, or by a walk in which each drive stops after a page of entries. A walk that
-//! continues inside `images/` begins at the name `images`, so it counts all of `images-old/` although that sorts before
-//! the marker. The page then lacks keys, and may claim to be the last. A marker with [`NEW_CACHE`] avoids the walk, but
-//! makes MinIO list the rest of the prefix in the background, so it is the last resort.
+//! MinIO answers a listing from its cache, or by a walk in which each drive stops after a page of
+//! entries. A walk that continues inside `images/` begins at the name `images`, so it counts all of
+//! `images-old/` although that sorts before the marker. The page then lacks keys, and may claim to
+//! be the last. A marker with [`NEW_CACHE`] avoids the walk, but makes MinIO list the rest of the
+//! prefix in the background, so it is the last resort.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,8 @@
-//! A page of the source's listing, joined with what this store has in the same range of keys.
+//! Reads one page of the listing of an import's source, and joins it with this store's state in the
+//! same range of keys.
+//!
+//! The join also adds the keys that were imported earlier and that the source no longer lists, so
+//! that the walk over the bucket notices deletes.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! The progress of a pass within the keys that are in flight, and the estimate of its remaining
-//! time.
+//! Tracks the progress of an import's *pass* (one walk over the source bucket) within the keys that
+//! are in flight, and estimates its remaining time.
 //!
-//! A pass counts keys in order, so its tally does not move during a large object. Its speed also
+//! A pass counts keys in order, so its totals do not move during a large object. Its speed also
 //! changes, because a second pass skips the keys that are already copied. So bytes count as they
 //! are received, and the estimate uses the recent speed.
 

@@ -1,4 +1,9 @@
-//! The three-way merge of a bucket's settings: a change at the source is taken over unless the setting was changed here too.
+//! Keeps a bucket's settings in step with the source of its import, in each pass over the bucket.
+//!
+//! The merge is three-way. The *base* is the pair of documents, here and at the source, as last
+//! merged. A change at the source is taken over unless the setting was changed here too. That is a
+//! conflict, for which the operator chooses a side. If the source is the drive folders of a stopped
+//! MinIO, a *return* means that MinIO has run on them again.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Leaves the tags that no client may set here, such as `aws:cloudformation:stack-name`, out of a source's settings.
+//! Leaves the tags that no client may set here, such as `aws:cloudformation:stack-name`, out of the
+//! bucket settings that an import reads from another S3 service.
 
 use holdfast_s3::op::{TagSet, Tagged};
 use holdfast_s3::xml::tags::tagging_document;

@@ -1,4 +1,5 @@
-//! One setting of a bucket, as a document that is read and stored by the operations that a client would use.
+//! One bucket setting that an import copies from another S3 service (the `Source`), as a document
+//! that is read and stored by the operations that a client would use.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,10 +1,12 @@
-//! The steps around each key's copy from MinIO's volume: checking the free space and, in a release,
-//! deleting MinIO's files.
+//! The steps around each key's copy from the drive folders of a stopped MinIO (its *volume*), which
+//! may share a disk with this store. Space is reserved before the copy. In a *release*, MinIO's
+//! files are deleted after it.
 //!
 //! A key's files are deleted only after each of its versions was read back here, or was replaced or
-//! deleted by a client, and all fragments here are intact. The key is detached from the import
-//! first, so that its absence from the volume is never mistaken for a delete. A second round
-//! handles the keys that lacked space or waited for a repair.
+//! deleted by a client, and all fragments here are intact. The key is first *detached* from the
+//! import, which then ignores it, so that its absence from the volume is never mistaken for a
+//! delete. A second round over the bucket handles the keys that lacked space or waited for a
+//! repair.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -85,7 +87,7 @@ impl VolumePass {
         }))
     }
 
-    /// Claims the space for the key's missing versions.
+    /// Reserves the space for the key's missing versions.
     pub(crate) async fn admit(
         &self,
         sync: &KeySync<'_>,
@@ -271,7 +273,7 @@ async fn has_record(sync: &KeySync<'_>) -> Result<bool> {
         .is_some())
 }
 
-/// The space that the copy of a key claims.
+/// Returns the space to reserve for the copy of a key.
 pub(crate) fn missing_bytes(theirs: &[Version], state: &KeyState) -> u64 {
     let missing = missing_versions(theirs, state).into_iter();
     missing.map(|it| needed_bytes(1, it.size)).sum()

@@ -1,5 +1,10 @@
-//! The checks before a *release*, which deletes MinIO's files once they are copied, and the
-//! retirement of MinIO's volume.
+//! Checks whether a release may start, and retires MinIO's volume afterwards.
+//!
+//! The *volume* is the set of drive folders of a stopped MinIO. A *release* deletes MinIO's files
+//! once they are imported, so it can't be undone, and any *obstacle* keeps it from starting.
+//! *Retiring* renames MinIO's own folder, so that MinIO can't start on the volume again. A *link*
+//! is the stored address of an import's source. A *takeover* is `holdfast server` running on
+//! MinIO's own drives.
 
 use std::path::PathBuf;
 use std::time::Duration;

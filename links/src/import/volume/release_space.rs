@@ -1,9 +1,10 @@
-//! Forecasts whether the free space suffices until a release ends, in whatever order its keys are
-//! moved.
+//! Forecasts whether the free space suffices for a *release*, which imports the keys of a stopped
+//! MinIO one by one and deletes MinIO's files of each. The two stores may share disks, and the
+//! forecast must hold in whatever order the keys are moved.
 //!
 //! The first round deletes MinIO's files of the keys that need no copy. From then on, the free
-//! space falls at most by the growth of the other keys, and each of them needs space for its copy
-//! before its files are deleted.
+//! space falls at most by the *growth* of the other keys (the size of the copy minus that of
+//! MinIO's files), and each of them needs space for its copy before its files are deleted.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;

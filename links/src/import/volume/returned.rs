@@ -1,13 +1,14 @@
-//! Conflicts after a return to MinIO. Once MinIO has run on its volume again, each earlier change
-//! in this store is a conflict.
+//! Finds the conflicts after a *return*: the operator has imported from the drive folders of a
+//! stopped MinIO, and then run MinIO on them again. Each earlier change in this store is then a
+//! conflict.
 //!
 //! MinIO's clients never saw that change, and may have built on the state that it replaced. So such
-//! a key is neither copied nor released until an operator has chosen, and clients keep getting the
-//! local state.
+//! a key is neither copied nor deleted from MinIO's files until an operator has chosen, and clients
+//! keep getting the local state.
 //!
 //! A later write erases the date of the earlier one. So the key gets a *mark*: a record with the id
-//! [`MARK`]. Its ETag is empty while the conflict is open, and is the stamp of MinIO's run once the
-//! conflict is resolved.
+//! [`MARK`]. Its ETag is empty while the conflict is open, and is the *stamp* that identifies
+//! MinIO's last run once the conflict is resolved.
 
 use futures::FutureExt;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
@@ -32,7 +33,7 @@ use crate::remote::{Result, TransferError, retrying};
 /// No version has this id. It also begins the fingerprints of these conflicts.
 const MARK: &str = "after-return";
 
-/// A pass's next step for a key.
+/// What the walk over the bucket does next with a key.
 pub(crate) enum AfterReturn {
     /// Compare the key as usual.
     Unaffected,

@@ -1,4 +1,10 @@
-//! Keeps the copy of MinIO's volume from filling the disk that it may share with that volume.
+//! Keeps the import of a stopped MinIO's files from filling the disk that this store may share with
+//! them.
+//!
+//! Measurements of the free space lag, so copies reserve their space in a ledger that all imports
+//! of the process share. A bucket's whole size is reserved when its copy begins, and moves key by
+//! key into a [`Reservation`]. The *headroom* stays free for clients. A *release* is an import that
+//! deletes MinIO's files as it goes.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
