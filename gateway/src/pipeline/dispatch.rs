@@ -44,22 +44,22 @@ impl Invocation<'_> {
 
 /// Expands to one match arm of `dispatch`, according to the operation's entry in the list.
 macro_rules! answer {
-    ($asked:ident, $input:ident, read $method:ident() => $answer:expr) => {{
-        let output = $asked
+    ($invocation:ident, $input:ident, read $method:ident() => $answer:expr) => {{
+        let output = $invocation
             .service
-            .$method($asked.context, $input.clone())
+            .$method($invocation.context, $input.clone())
             .await?;
         Ok(response_of_read(&$input, output, $answer))
     }};
-    ($asked:ident, $input:ident, write $method:ident($($body:ident)?) => $answer:expr) => {{
-        let output = $asked
+    ($invocation:ident, $input:ident, write $method:ident($($body:ident)?) => $answer:expr) => {{
+        let output = $invocation
             .service
-            .$method($asked.context, $input, $($asked.$body()?)?)
+            .$method($invocation.context, $input, $($invocation.$body()?)?)
             .await?;
         Ok(response_of_write(&output, $answer))
     }};
-    ($asked:ident, $input:ident, $run:ident $method:ident()) => {
-        $method($asked, $input).await
+    ($invocation:ident, $input:ident, $run:ident $method:ident()) => {
+        $method($invocation, $input).await
     };
 }
 

@@ -29,12 +29,14 @@ impl Activity {
             let scratch = folder.join(SYSTEM_FOLDER).join("tmp");
             let entries = std::fs::read_dir(&scratch).into_iter().flatten().flatten();
             for path in entries.map(|it| it.path()).chain([scratch]) {
-                let Ok(found) = path.metadata() else { continue };
-                newest = newest.max(found.modified().ok());
+                let Ok(attributes) = path.metadata() else {
+                    continue;
+                };
+                newest = newest.max(attributes.modified().ok());
                 // Whole seconds, because tar keeps no more.
                 let name = path.file_name().unwrap_or_default().as_encoded_bytes();
                 sum = sum.wrapping_add(twox_hash::XxHash64::oneshot(
-                    found.mtime().cast_unsigned(),
+                    attributes.mtime().cast_unsigned(),
                     name,
                 ));
             }

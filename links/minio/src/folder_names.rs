@@ -20,7 +20,7 @@ const WINDOW_BYTES: usize = 48 << 20;
 const CACHE_BYTES: usize = 96 << 20;
 /// Folders with fewer names are not cached.
 const MIN_CACHED_NAMES: usize = 500;
-const KEPT_FOR: Duration = Duration::from_secs(300);
+const CACHE_TTL: Duration = Duration::from_secs(300);
 
 /// A range of one folder's names, starting at `first`. A name with the suffix that stands for a
 /// key's final slash is included both with and without it.
@@ -71,7 +71,7 @@ impl Window {
         self.push(name);
         if self.bytes() > max_bytes && self.spans.len() > 1 {
             self.sort();
-            let (kept, left_out) = self.spans.split_at(self.spans.len().div_ceil(2));
+            let (first_half, left_out) = self.spans.split_at(self.spans.len().div_ceil(2));
             let mut half = Self {
                 first: self.first.clone(),
                 end: left_out
@@ -80,7 +80,7 @@ impl Window {
                     .or(self.end.clone()),
                 ..Self::default()
             };
-            kept.iter().for_each(|it| half.push(self.name(*it)));
+            first_half.iter().for_each(|it| half.push(self.name(*it)));
             (*sorted, *self) = (half.spans.len(), half);
         }
     }
@@ -146,7 +146,7 @@ impl FolderNames {
         let mut first = "";
         {
             let mut cache = self.0.lock();
-            cache.retain(|it| it.stamp == stamp && it.read_at.elapsed() < KEPT_FOR);
+            cache.retain(|it| it.stamp == stamp && it.read_at.elapsed() < CACHE_TTL);
             let found = cache
                 .iter()
                 .position(|it| it.path == path && it.window.covers(name));

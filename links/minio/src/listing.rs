@@ -199,11 +199,11 @@ impl Walk<'_> {
         if *key <= *self.cursor || !key.starts_with(self.query.prefix) {
             return Ok(Continue(()));
         }
-        let place = (self.query.bucket, key);
-        let mut versions = match votes::decide(&self.sets, place.0, key) {
+        let path = (self.query.bucket, key);
+        let mut versions = match votes::decide(&self.sets, path.0, key) {
             Err(Error::Object(_)) => vec![Summary::unreadable()],
             decision => {
-                let objects = self.volume.objects(decision?, place).into_iter();
+                let objects = self.volume.objects(decision?, path).into_iter();
                 objects.map(|it| it.summary).collect()
             }
         };

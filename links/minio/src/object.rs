@@ -145,10 +145,9 @@ fn etag(record: &Record, key: Option<(Secret, Kind)>) -> String {
 }
 
 impl Object {
-    pub(crate) fn new(stored: Accepted, kms_key: Option<&StaticKey>, place: (&str, &str)) -> Self {
+    pub(crate) fn new(stored: Accepted, kms_key: Option<&StaticKey>, path: (&str, &str)) -> Self {
         let record = &stored.record;
-        let key =
-            decrypt::is_encrypted(record).then(|| decrypt::object_key(kms_key, record, place));
+        let key = decrypt::is_encrypted(record).then(|| decrypt::object_key(kms_key, record, path));
         let (key, mut obstacle) = match key.transpose() {
             Ok(key) => (key, None),
             Err(reason) => (None, Some(reason)),
@@ -185,13 +184,13 @@ impl Object {
     /// Its content headers, user metadata and object lock, by lower-case name.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let stored = self.stored.record.user.iter();
-        let shown = stored.filter(|(name, value)| {
+        let visible = stored.filter(|(name, value)| {
             name.starts_with("x-amz-meta-") && !name.starts_with("x-amz-meta-x-amz-unencrypted-")
                 || !value.is_empty()
                     && (name.starts_with("x-amz-object-lock-")
                         || CONTENT_HEADERS.contains(&name.as_str()))
         });
-        shown.map(|(name, value)| (name.as_str(), &value[..]))
+        visible.map(|(name, value)| (name.as_str(), &value[..]))
     }
 
     /// Its tags, encoded like a query.
@@ -293,10 +292,10 @@ impl Volume {
         Ok(self.objects(votes::decide(&sets, bucket, key)?, (bucket, key)))
     }
 
-    pub(crate) fn objects(&self, decision: votes::Decision, place: (&str, &str)) -> Vec<Object> {
+    pub(crate) fn objects(&self, decision: votes::Decision, path: (&str, &str)) -> Vec<Object> {
         let versions = decision.versions.into_iter();
         versions
-            .map(|it| Object::new(it, self.kms_key.as_ref(), place))
+            .map(|it| Object::new(it, self.kms_key.as_ref(), path))
             .collect()
     }
 

@@ -156,7 +156,7 @@ impl Volume {
 
     /// Reads every folder of the volume. `is_own` selects the entries of a drive's top folder that are not MinIO's.
     pub fn leftovers(&self, is_own: impl Fn(&str) -> bool) -> Result<Leftovers> {
-        let (sets, mut found) = (self.mounted_sets()?, Leftovers::default());
+        let (sets, mut leftovers) = (self.mounted_sets()?, Leftovers::default());
         let roots: Vec<_> = sets
             .iter()
             .flat_map(|it| &it.drives)
@@ -172,21 +172,21 @@ impl Volume {
                 match is_folder && bucket::check_exists(&sets, &name).is_ok() {
                     true => {
                         let (sets, earlier) = (&sets[..], &roots[..index]);
-                        Survey {
+                        LeftoverScan {
                             sets,
                             root,
                             earlier,
                             bucket: &name,
-                            found: &mut found,
+                            leftovers: &mut leftovers,
                         }
                         .folder(&path)?
                     }
-                    false => found.loose_files.add(&path),
+                    false => leftovers.loose_files.add(&path),
                 }
             }
-            found.open_uploads = found.open_uploads.max(count_uploads(root));
+            leftovers.open_uploads = leftovers.open_uploads.max(count_uploads(root));
         }
-        Ok(found)
+        Ok(leftovers)
     }
 
     /// The drives that were absent when the other `folders` were retired, and so still have MinIO's own folder.
@@ -275,16 +275,16 @@ fn count_uploads(root: &Path) -> u64 {
 }
 
 /// The walk over one bucket on one drive.
-struct Survey<'a> {
+struct LeftoverScan<'a> {
     sets: &'a [Set],
     root: &'a Path,
     /// The drives that were walked before. A key is checked on the first drive that has it.
     earlier: &'a [&'a Path],
     bucket: &'a str,
-    found: &'a mut Leftovers,
+    leftovers: &'a mut Leftovers,
 }
 
-impl Survey<'_> {
+impl LeftoverScan<'_> {
     fn folder(&mut self, folder: &Path) -> Result<()> {
         let data_folders: std::collections::HashSet<_> = match xl_meta::read_records(folder) {
             Err(error) if is_absent(&error) => Default::default(),
@@ -301,7 +301,7 @@ impl Survey<'_> {
                 true if data_folders.contains(&path) => {}
                 true => self.folder(&path)?,
                 false if path.ends_with(xl_meta::FILE) => {}
-                false => self.found.loose_files.add(&path),
+                false => self.leftovers.loose_files.add(&path),
             }
         }
         Ok(())
@@ -328,7 +328,7 @@ impl Survey<'_> {
             is_covered && !it.is_tied && !it.has_damage && !it.folders.is_empty()
         });
         if !is_clean {
-            self.found.remnants.add(folder);
+            self.leftovers.remnants.add(folder);
         }
     }
 }

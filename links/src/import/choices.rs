@@ -20,7 +20,7 @@ use holdfast_s3::op::{ETag, WriteCondition};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
-use super::copy::Placement;
+use super::copy::CopyMode;
 use super::source::Source;
 use super::sync_key::{Depth, KeySync, Mode, UNREADABLE, listed_fields};
 use crate::remote::{Result, TransferError};
@@ -35,11 +35,8 @@ pub(super) enum Cause {
     AfterSwitch,
     /// The source has an older object than the one that was copied.
     Older(ImportPlace),
-    /// The version's tags or object lock differ. `theirs` are those at the source.
-    Labels {
-        theirs: Seen,
-        is_conflict: bool,
-    },
+    /// The version's tags or object lock differ. `source_state` are those at the source.
+    Labels { theirs: Seen, is_conflict: bool },
     /// The version's lock at the source has these headers, which this store can't keep.
     UnknownLock(String),
     /// The source deleted the version before the switch, so clients no longer see its copy.
@@ -145,7 +142,7 @@ impl Finding {
         }
     }
 
-    fn theirs(&self) -> Seen {
+    fn source_state(&self) -> Seen {
         match &self.cause {
             Cause::Labels { theirs, .. } | Cause::RelabelledCopy(theirs) => theirs.clone(),
             _ => Seen::from(&self.version),
@@ -175,13 +172,13 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
                 json!([
                     it.kind_for_choice(),
                     listed_fields(&it.version),
-                    it.theirs()
+                    it.source_state()
                 ])
             })
             .collect(),
     );
     if let Some(record) =
-        record.filter(|it| keeps_here(it) && it.difference.fingerprint.starts_with(&there))
+        record.filter(|it| keeps_local(it) && it.difference.fingerprint.starts_with(&there))
     {
         return record.difference.fingerprint.clone();
     }
@@ -193,14 +190,14 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
         )
 }
 
-const fn keeps_here(record: &DifferenceRecord) -> bool {
+const fn keeps_local(record: &DifferenceRecord) -> bool {
     matches!(record.choice, Some(Choice::Here | Choice::Both))
 }
 
 impl KeySync<'_> {
     /// Compares the key for a pass, carries out a recorded choice, and brings the key's record up
     /// to date.
-    pub(super) async fn settle(
+    pub(super) async fn reconcile(
         &self,
         mut listed: Option<(Vec<Version>, KeyState)>,
         record: Option<&DifferenceRecord>,
@@ -212,13 +209,13 @@ impl KeySync<'_> {
                 .is_some_and(|it| is_left_out(it) && it.choice == Some(Choice::There)),
             ..self.source.clone()
         };
-        let is_kept = record.is_some_and(|it| keeps_here(it) && !is_left_out(it));
+        let keeps_local_state = record.is_some_and(|it| keeps_local(it) && !is_left_out(it));
         // Without an attempt to copy it, a verification would report an accepted key as missing.
-        let is_given_up = record.is_some_and(|it| keeps_here(it) && is_left_out(it));
+        let is_accepted_as_left_out = record.is_some_and(|it| keeps_local(it) && is_left_out(it));
         let mode = Mode {
             depth: record.map_or(self.mode.depth, |_| Depth::Bytes),
-            repairs: self.mode.repairs && !is_kept || is_given_up,
-            deletes: self.mode.deletes && !is_kept,
+            repairs: self.mode.repairs && !keeps_local_state || is_accepted_as_left_out,
+            deletes: self.mode.deletes && !keeps_local_state,
             is_disputed: record.is_some_and(|it| it.difference.kind == DifferenceKind::Conflict),
             disputes_late_writes: record.is_none_or(|it| it.choice != Some(Choice::There)),
             ..self.mode
@@ -258,7 +255,7 @@ impl KeySync<'_> {
             {
                 Some(Choice::Here) if is_first => {
                     for finding in findings {
-                        sync.keep_here(finding).await?;
+                        sync.keep_local(finding).await?;
                     }
                     if findings.iter().any(Finding::is_only_here) {
                         metadata.compare_mirrored_key(pair.bucket, self.key).await?;
@@ -267,7 +264,7 @@ impl KeySync<'_> {
                 }
                 Some(Choice::There) if is_first => {
                     for finding in findings {
-                        sync.keep_there(finding).boxed().await?;
+                        sync.keep_source(finding).boxed().await?;
                     }
                     outcome.removed += absent as u64;
                     continue;
@@ -352,7 +349,7 @@ impl KeySync<'_> {
         })
     }
 
-    async fn keep_here(&self, finding: &Finding) -> Result<()> {
+    async fn keep_local(&self, finding: &Finding) -> Result<()> {
         let sighting = match finding.cause {
             // The difference stays recorded, as accepted.
             Cause::Lost
@@ -369,19 +366,19 @@ impl KeySync<'_> {
         Ok(self
             .engine
             .metadata
-            .record_import_seen(&finding.version, finding.theirs(), sighting)
+            .record_import_seen(&finding.version, finding.source_state(), sighting)
             .await?)
     }
 
-    async fn keep_there(&self, finding: &Finding) -> Result<()> {
+    async fn keep_source(&self, finding: &Finding) -> Result<()> {
         let (engine, version) = (self.engine, &finding.version);
         match (&finding.cause, &finding.own) {
             (Cause::Deleted | Cause::Absent, _) => {
                 engine.metadata.retract_imported(version).await?
             }
-            (Cause::Older(place), _) => {
+            (Cause::Older(position), _) => {
                 engine
-                    .copy_version(self.source, version, Placement::Import(place.clone()))
+                    .copy_version(self.source, version, CopyMode::Import(position.clone()))
                     .await?
             }
             (Cause::Labels { theirs, .. }, Some(own)) => {
@@ -408,8 +405,8 @@ impl KeySync<'_> {
             WriteCondition::IfETag(ETag::from_text(&it.etag))
         });
         self.engine
-            .copy_version(self.source, &finding.version, Placement::OnTop(condition))
+            .copy_version(self.source, &finding.version, CopyMode::OnTop(condition))
             .await?;
-        self.engine.note_read(&finding.version).await
+        self.engine.record_read(&finding.version).await
     }
 }

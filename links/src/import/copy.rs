@@ -28,7 +28,7 @@ use crate::Engine;
 use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 
 /// How a version is written here.
-pub(super) enum Placement {
+pub(super) enum CopyMode {
     /// As an imported version, with the id, ETag and date that it has at the source.
     Import(ImportPlace),
     /// As an ordinary client write on top of the existing versions.
@@ -85,7 +85,7 @@ impl Engine {
         &self,
         source: &Source,
         version: &Version,
-        placement: Placement,
+        mode: CopyMode,
     ) -> Result<()> {
         VersionId::parse(&version.version_id.0)?;
         let key = ObjectKey::parse(&transfer::text(version.key.clone())?)?;
@@ -121,20 +121,20 @@ impl Engine {
             );
         }
         let (mut lock, their_lock) = (ObjectLock::default(), object.as_ref().map(|it| it.0.lock));
-        let (owner, condition) = match placement {
-            Placement::OnTop(condition) => {
+        let (owner, condition) = match mode {
+            CopyMode::OnTop(condition) => {
                 lock = transfer::shown_lock(&VersionLock::Known(their_lock.unwrap_or_default()));
                 // A write with a retention that has expired is refused.
                 lock.retention.take_if(|it| it.until <= self.now());
                 (owner, condition)
             }
-            Placement::Import(mut place) => {
-                place.lock = their_lock.unwrap_or_default();
+            CopyMode::Import(mut position) => {
+                position.lock = their_lock.unwrap_or_default();
                 let foreign = Foreign {
                     version_id: version.version_id.clone(),
                     last_modified_ms: version.last_modified_ms,
                     etag: version.etag.clone(),
-                    arrival: Arrival::Import(place),
+                    arrival: Arrival::Import(position),
                 };
                 (owner.with_foreign(foreign), WriteCondition::Always)
             }
@@ -149,17 +149,17 @@ impl Engine {
             key,
         };
         match object {
-            None => copy.marker().await,
+            None => copy.copy_delete_marker().await,
             Some((description, bytes)) if parts.is_empty() => {
-                copy.whole(description, bytes).boxed().await
+                copy.copy_whole(description, bytes).boxed().await
             }
-            Some((description, _)) => copy.in_parts(description, parts).boxed().await,
+            Some((description, _)) => copy.copy_in_parts(description, parts).boxed().await,
         }
     }
 }
 
 impl VersionCopy<'_> {
-    async fn marker(self) -> Result<()> {
+    async fn copy_delete_marker(self) -> Result<()> {
         let input = DeleteObjectInput {
             bucket: self.source.name.clone(),
             key: self.key,
@@ -170,7 +170,7 @@ impl VersionCopy<'_> {
         Ok(self.owner.delete_object(input).await.map(drop)?)
     }
 
-    async fn whole(self, description: Description, bytes: ByteStream) -> Result<()> {
+    async fn copy_whole(self, description: Description, bytes: ByteStream) -> Result<()> {
         let mut claims = no_claims();
         // The checksum of a multipart object may be a checksum of its parts' checksums.
         if let Some(checksum) = description
@@ -213,7 +213,7 @@ impl VersionCopy<'_> {
         }
     }
 
-    async fn in_parts(self, description: Description, parts: Vec<Range<u64>>) -> Result<()> {
+    async fn copy_in_parts(self, description: Description, parts: Vec<Range<u64>>) -> Result<()> {
         let (bucket, key) = (self.source.name.clone(), self.key.clone());
         let checks_etag = self.has_md5_of_parts && description.has_md5_etag();
         let input = CreateMultipartUploadInput {
@@ -232,14 +232,16 @@ impl VersionCopy<'_> {
             key: key.clone(),
             upload_id: upload_id.clone(),
         };
-        let mut unfinished = Unfinished(Some((self.owner.clone(), abort)));
+        let mut unfinished = AbortOnDrop(Some((self.owner.clone(), abort)));
         // After `Changed` the whole copy starts again.
         let is_retried = |error: &TransferError| {
             error.is_transient() && !matches!(error, TransferError::Changed)
         };
         let (copy, id) = (&self, &upload_id);
         let parts = stream::iter((1..).zip(parts)).map(|(number, range)| {
-            retrying(is_retried, move |_| copy.part(id, number, range.clone()))
+            retrying(is_retried, move |_| {
+                copy.copy_part(id, number, range.clone())
+            })
         });
         let (parts, md5s): (_, Vec<_>) =
             parts.buffered(PARTS_AT_ONCE).boxed().try_collect().await?;
@@ -267,7 +269,7 @@ impl VersionCopy<'_> {
         Ok(())
     }
 
-    async fn part(
+    async fn copy_part(
         &self,
         upload: &UploadId,
         number: u32,
@@ -322,9 +324,9 @@ fn damaged() -> TransferError {
 }
 
 /// Aborts an upload whose copy fails or is cancelled.
-struct Unfinished(Option<(Owner, AbortMultipartUploadInput)>);
+struct AbortOnDrop(Option<(Owner, AbortMultipartUploadInput)>);
 
-impl Drop for Unfinished {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         if let Some((owner, input)) = self.0.take() {
             owner.abandon_upload(input);

@@ -58,7 +58,7 @@ fn keeps_copy_visible(record: &DifferenceRecord) -> bool {
 }
 
 /// The copies that no client has changed and that are not among the source's versions, the oldest first.
-fn absent<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Version> {
+fn absent_copies<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Version> {
     let ids: std::collections::HashSet<_> = at_source.iter().map(|it| &it.version_id).collect();
     let copies = state.unchanged_imports();
     let mut absent: Vec<_> = copies.filter(|it| !ids.contains(&it.version_id)).collect();
@@ -96,7 +96,9 @@ impl Engine {
         source: &Source,
         keys: &mut BTreeMap<String, (Vec<Version>, KeyState)>,
     ) -> Result<()> {
-        let candidates = keys.values().flat_map(|(theirs, own)| absent(own, theirs));
+        let candidates = keys
+            .values()
+            .flat_map(|(theirs, own)| absent_copies(own, theirs));
         let hidden = self.hidden_among(source, candidates.collect()).await?;
         let hidden: std::collections::HashSet<_> = hidden.iter().map(|it| it.uid).collect();
         for (_, state) in keys.values_mut() {
@@ -137,7 +139,7 @@ impl Engine {
             }
             let theirs = source.all_versions_of(key, &state).await?;
             // Copies older than the source's current version can wait for a pass.
-            let (mut copies, current) = (absent(&state, &theirs), theirs.first());
+            let (mut copies, current) = (absent_copies(&state, &theirs), theirs.first());
             copies
                 .retain(|own| current.is_none_or(|it| own.last_modified_ms >= it.last_modified_ms));
             for copy in self.hidden_among(&source, copies).await? {
@@ -190,7 +192,11 @@ impl Engine {
         if !imported.regions.is_empty() {
             return Err(refused("this bucket is confined to regions"));
         }
-        match self.metadata.make_bucket(like(imported, &name)).await {
+        match self
+            .metadata
+            .make_bucket(bucket_like(imported, &name))
+            .await
+        {
             Ok(_) | Err(MetadataError::BucketExists) => {}
             Err(error) => return Err(error.into()),
         }
@@ -222,7 +228,7 @@ impl Engine {
     }
 }
 
-fn like(bucket: &Bucket, name: &str) -> CreateBucket {
+fn bucket_like(bucket: &Bucket, name: &str) -> CreateBucket {
     CreateBucket {
         name: name.to_owned(),
         policy: bucket.policy.clone(),
@@ -266,7 +272,7 @@ impl KeySync<'_> {
         }
         let metadata = &self.engine.metadata;
         let is_doubtful = !source.has_later_version_than(metadata, copy).await?
-            && (mode.is_disputed || source.may_have_gone_back(metadata).await?);
+            && (mode.is_disputed || source.may_have_rolled_back(metadata).await?);
         Ok(match is_doubtful {
             true => Disposal::Dispute,
             false => Disposal::SetAside,

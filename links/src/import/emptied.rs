@@ -24,7 +24,7 @@ pub(super) struct EmptiedCheck<'a> {
     found_at: PassCursor,
     /// The bucket has a new creation date, so only an imported version can prove that it is the
     /// same bucket.
-    may_be_another: bool,
+    may_be_another_bucket: bool,
 }
 
 impl<'a> EmptiedCheck<'a> {
@@ -34,7 +34,7 @@ impl<'a> EmptiedCheck<'a> {
             metadata,
             awaited_keys: job.awaited_keys.clone(),
             found_at: PassCursor::default(),
-            may_be_another: false,
+            may_be_another_bucket: false,
         }
     }
 
@@ -49,9 +49,9 @@ impl<'a> EmptiedCheck<'a> {
     /// Refuses a source that was wiped or replaced during the pass.
     pub(super) async fn before_page(&mut self, page: &Page) -> Result<()> {
         let source = self.source;
-        self.may_be_another =
-            retrying(TransferError::is_brief, |_| source.may_be_another()).await?;
-        let is_suspect = self.may_be_another
+        self.may_be_another_bucket =
+            retrying(TransferError::is_brief, |_| source.may_be_another_bucket()).await?;
+        let is_suspect = self.may_be_another_bucket
             || page.next.is_none()
             || page
                 .keys
@@ -74,7 +74,7 @@ impl<'a> EmptiedCheck<'a> {
     ///
     /// Must run before a pass copies anything, because its copies of another store's old objects would hide the loss.
     pub(super) async fn is_emptied(&mut self) -> Result<bool> {
-        self.may_be_another = self.source.may_be_another().await?;
+        self.may_be_another_bucket = self.source.may_be_another_bucket().await?;
         let (metadata, bucket) = (self.metadata, self.source.bucket);
         let is_first_copy = metadata
             .imported_keys(bucket, b"", AFTER_ALL_KEYS, 1)
@@ -91,7 +91,7 @@ impl<'a> EmptiedCheck<'a> {
                 .flat_map(|(listed, _)| listed)
                 .any(|it| self.source.is_earlier(it));
             if self.has_known_version(&page)
-                || is_first_copy && has_earlier_version && !self.may_be_another
+                || is_first_copy && has_earlier_version && !self.may_be_another_bucket
             {
                 self.found_at = cursor;
                 return Ok(false);
@@ -111,7 +111,7 @@ impl<'a> EmptiedCheck<'a> {
                 .is_none_or(|it| it.overrides.is_empty())
         };
         Ok(has_loss
-            || self.may_be_another
+            || self.may_be_another_bucket
             || !has_earlier_version && unlisted.iter().any(is_unchanged_here))
     }
 
@@ -139,7 +139,7 @@ impl<'a> EmptiedCheck<'a> {
                         .iter()
                         .any(|own| own.is_imported() && listed_fields(own) == listed_fields(it))
                         || self.source.newest_listed_ms.is_some()
-                            && !self.may_be_another
+                            && !self.may_be_another_bucket
                             && is_replaced_here(it, state)
                 })
         })

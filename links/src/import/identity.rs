@@ -19,7 +19,7 @@ use crate::remote::{Result, TransferError};
 
 /// The signs of a rollback in one listing of the whole source.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct RollbackEvidence {
     /// The source's newest version from the time when it was last known to be complete.
     witness: Option<Version>,
     /// The source has an older object or setting than the one that was copied.
@@ -66,7 +66,7 @@ impl Source {
 
     /// Whether the creation date has changed. A pass accepts the new one if the bucket still has known objects, because
     /// AWS also changes it with the bucket's settings.
-    pub(crate) async fn may_be_another(&self) -> Result<bool> {
+    pub(crate) async fn may_be_another_bucket(&self) -> Result<bool> {
         let Some(known) = &self.facts.created else {
             return Ok(false);
         };
@@ -83,7 +83,7 @@ impl Source {
     /// Fails if the source may be another bucket. Call it before using a source's object in place
     /// of a local copy.
     pub(super) async fn check_identity(&self) -> Result<()> {
-        match self.may_be_another().await? {
+        match self.may_be_another_bucket().await? {
             false => Ok(()),
             true => Err(TransferError::Refused(format!(
                 "the source's bucket has a new creation date, so it may be another one: `holdfast admin import sync {}` checks it",
@@ -104,14 +104,14 @@ impl Source {
             return Ok(false);
         }
         if facts.created.is_some() {
-            return Ok(!self.may_be_another().await?);
+            return Ok(!self.may_be_another_bucket().await?);
         }
         let page = Page::list(self, &PassCursor::default()).await?;
         let mut listed = page.keys.values().flat_map(|it| &it.0);
         Ok(page.next.is_some() || listed.any(|it| self.is_earlier(it)))
     }
 
-    pub(super) async fn may_have_gone_back(&self, metadata: &Metadata) -> Result<bool> {
+    pub(super) async fn may_have_rolled_back(&self, metadata: &Metadata) -> Result<bool> {
         Ok(self.history(metadata).await?.has_older_state)
     }
 
@@ -143,14 +143,14 @@ impl Source {
     }
 
     /// Returns the source's history, which is read once per pass.
-    async fn history(&self, metadata: &Metadata) -> Result<&History> {
+    async fn history(&self, metadata: &Metadata) -> Result<&RollbackEvidence> {
         self.history
             .get_or_try_init(|| self.read_history(metadata))
             .await
     }
 
-    async fn read_history(&self, metadata: &Metadata) -> Result<History> {
-        let mut history = History {
+    async fn read_history(&self, metadata: &Metadata) -> Result<RollbackEvidence> {
+        let mut history = RollbackEvidence {
             witness: None,
             has_older_state: has_earlier_setting(metadata, self.bucket).await?,
         };

@@ -35,7 +35,7 @@ pub struct LateWrites {
 }
 
 /// Which versions of a page the last pass has compared.
-enum Compared {
+enum ComparedVersions {
     Recorded(BTreeSet<VersionDigest>),
     /// The versions before this date. MinIO dates an object by the end of its upload.
     Before(u64),
@@ -44,7 +44,7 @@ enum Compared {
     WholeBefore(u64),
 }
 
-impl Compared {
+impl ComparedVersions {
     fn includes(&self, version: &Version) -> bool {
         match self {
             Self::Recorded(digests) => digests.contains(&digest(version)),
@@ -80,7 +80,8 @@ impl Engine {
         let compared = self.compared(&import, &source, &page).await?;
         // A mirror sends this store's changes back to the source. Its earlier writes stay as old
         // versions there, and this store may no longer have any record of them.
-        let checks_old_versions = mirror.is_none() && matches!(compared, Compared::Recorded(_));
+        let checks_old_versions =
+            mirror.is_none() && matches!(compared, ComparedVersions::Recorded(_));
         let mut found = LateWrites {
             next: page.next,
             ..LateWrites::default()
@@ -105,16 +106,21 @@ impl Engine {
         Ok(found)
     }
 
-    async fn compared(&self, import: &Import, source: &Source, page: &Page) -> Result<Compared> {
+    async fn compared(
+        &self,
+        import: &Import,
+        source: &Source,
+        page: &Page,
+    ) -> Result<ComparedVersions> {
         let (pass, listed) = (&import.job.pass, digests(page));
         if pass.is_recorded {
             let recorded = self.metadata.recorded_at_finish(import.bucket, &listed);
-            return Ok(Compared::Recorded(recorded.await?));
+            return Ok(ComparedVersions::Recorded(recorded.await?));
         }
         let began_ms = source.facts.source_time_ms(pass.began_ms);
         Ok(match source.was_minio() {
-            true => Compared::Before(began_ms),
-            false => Compared::WholeBefore(began_ms.saturating_sub(DATE_ERROR_MS)),
+            true => ComparedVersions::Before(began_ms),
+            false => ComparedVersions::WholeBefore(began_ms.saturating_sub(DATE_ERROR_MS)),
         })
     }
 
@@ -137,10 +143,12 @@ impl Engine {
     }
 }
 
-fn describe(theirs: &Version, compared: &Compared) -> String {
+fn describe(theirs: &Version, compared: &ComparedVersions) -> String {
     let date = Timestamp::from_ms(theirs.last_modified_ms).iso8601();
     let cause = match compared {
-        Compared::WholeBefore(_) => "written directly to the source, or replaced or deleted here",
+        ComparedVersions::WholeBefore(_) => {
+            "written directly to the source, or replaced or deleted here"
+        }
         _ => "written directly to the source",
     };
     match theirs.is_current {

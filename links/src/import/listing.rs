@@ -56,11 +56,11 @@ impl Engine {
         };
         match unless_ended(merged.await)? {
             Some(page) => Ok(page),
-            None => self.list_own(query, has_versions).await,
+            None => self.list_local(query, has_versions).await,
         }
     }
 
-    async fn list_own(&self, query: &ListQuery, has_versions: bool) -> Result<ListPage> {
+    async fn list_local(&self, query: &ListQuery, has_versions: bool) -> Result<ListPage> {
         Ok(match has_versions {
             true => self.metadata.list_versions(query).await?,
             false => self.metadata.list_objects(query).await?,
@@ -79,14 +79,14 @@ impl Merge<'_> {
         let after =
             String::from_utf8_lossy(query.after.as_deref().unwrap_or_default()).into_owned();
         if after > prefix && !after.starts_with(&prefix) {
-            return self.engine.list_own(&query, self.has_versions).await;
+            return self.engine.list_local(&query, self.has_versions).await;
         }
         let mut list = ListRequest {
             versions: self.has_versions && self.source.is_versioned,
             prefix: &prefix,
             delimiter: delimiter.as_deref(),
             limit: (query.limit + 1).clamp(20, PAGE_LEN),
-            ..self.source.everything()
+            ..self.source.list_all_request()
         };
         // MinIO refuses a marker outside the prefix.
         let mut from = Marker {
@@ -154,14 +154,18 @@ impl Merge<'_> {
 
     /// Merges a page of the source with a local page. Returns the entries up to the end of the
     /// shorter page, and that end unless both pages are the last.
-    async fn merge(&self, query: &ListQuery, page: Page) -> Result<(Vec<ListEntry>, Option<End>)> {
+    async fn merge(
+        &self,
+        query: &ListQuery,
+        page: Page,
+    ) -> Result<(Vec<ListEntry>, Option<PageEnd>)> {
         let last = page
             .keys
             .keys()
             .chain(&page.prefixes)
             .max()
             .map(|it| it.as_bytes().to_vec());
-        let source_end = page.next.as_ref().map(|_| End {
+        let source_end = page.next.as_ref().map(|_| PageEnd {
             name: last.or(query.after.clone()).unwrap_or_default(),
             is_of_source: true,
         });
@@ -189,11 +193,15 @@ impl Merge<'_> {
                 .collect()
         };
 
-        let own = self.engine.list_own(query, self.has_versions).await?;
-        let own_end = own.entries.last().filter(|_| own.truncated).map(|it| End {
-            name: name_of(it).to_vec(),
-            is_of_source: false,
-        });
+        let own = self.engine.list_local(query, self.has_versions).await?;
+        let own_end = own
+            .entries
+            .last()
+            .filter(|_| own.truncated)
+            .map(|it| PageEnd {
+                name: name_of(it).to_vec(),
+                is_of_source: false,
+            });
         let end = source_end.into_iter().chain(own_end).min();
         let is_on_page = |name: &[u8]| end.as_ref().is_none_or(|end| name <= &end.name[..]);
         for group in own.entries.chunk_by(|a, b| name_of(a) == name_of(b)) {
@@ -209,7 +217,7 @@ impl Merge<'_> {
         for prefix in page.prefixes.into_iter().map(String::into_bytes) {
             if is_on_page(&prefix)
                 && !merged.contains_key(&prefix)
-                && (!touched.contains(&prefix) || self.has_any(&prefix).await?)
+                && (!touched.contains(&prefix) || self.has_visible_key(&prefix).await?)
             {
                 merged.insert(prefix.clone(), vec![ListEntry::CommonPrefix(prefix)]);
             }
@@ -266,7 +274,7 @@ impl Merge<'_> {
         known.append(&mut engine.look_up_keys(source, unknown).await?);
         engine.hide_deleted(source, &mut known).await?;
         for (key, (theirs, state)) in known {
-            let mut versions = self.both_sides(state, theirs);
+            let mut versions = self.merged_versions(state, theirs);
             versions.retain(|it| self.has_versions || it.is_current && !it.is_delete_marker);
             merged.insert(key.into(), entries(versions));
         }
@@ -280,8 +288,8 @@ impl Merge<'_> {
         for (name, entries) in merged {
             if matches!(entries[..], [ListEntry::CommonPrefix(_)])
                 && !listed.contains(&name[..])
-                && !self.begins_with_own_write(name).await?
-                && !self.has_any(name).await?
+                && !self.begins_with_local_write(name).await?
+                && !self.has_visible_key(name).await?
             {
                 entries.clear();
             }
@@ -291,14 +299,14 @@ impl Merge<'_> {
 
     /// Returns whether the first key below `prefix` was written by a client here. If so, the source
     /// need not be listed for this folder.
-    async fn begins_with_own_write(&self, prefix: &[u8]) -> Result<bool> {
-        let query = self.below(prefix, 1);
-        let own = self.engine.list_own(&query, self.has_versions).await?;
+    async fn begins_with_local_write(&self, prefix: &[u8]) -> Result<bool> {
+        let query = self.query_under(prefix, 1);
+        let own = self.engine.list_local(&query, self.has_versions).await?;
         Ok(matches!(&own.entries[..], [ListEntry::Version(it)] if !it.is_imported()))
     }
 
     /// A key's versions in the order that a sync would give them.
-    fn both_sides(&self, mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
+    fn merged_versions(&self, mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
         let mut versions = std::mem::take(&mut state.versions);
         let follows = !self.source.facts.is_switched;
         let is_overridden = |it: &Version| state.is_overridden(&it.version_id.0);
@@ -340,12 +348,14 @@ impl Merge<'_> {
     }
 
     /// Returns whether any key under `prefix` is visible, on either side.
-    async fn has_any(&self, prefix: &[u8]) -> Result<bool> {
-        let page = self.page(self.below(prefix, KEYS_TO_FIND_ONE)).await?;
+    async fn has_visible_key(&self, prefix: &[u8]) -> Result<bool> {
+        let page = self
+            .page(self.query_under(prefix, KEYS_TO_FIND_ONE))
+            .await?;
         Ok(!page.entries.is_empty())
     }
 
-    fn below(&self, prefix: &[u8], limit: usize) -> ListQuery {
+    fn query_under(&self, prefix: &[u8], limit: usize) -> ListQuery {
         ListQuery {
             bucket: self.source.bucket,
             prefix: prefix.to_vec(),
@@ -381,9 +391,9 @@ impl Merge<'_> {
         };
         let mut keys = listed.into_iter().map(with_state).collect();
         self.engine.hide_deleted(&self.source, &mut keys).await?;
-        let merged = keys
-            .into_iter()
-            .map(|(key, (theirs, state))| (key.into(), entries(self.both_sides(state, theirs))));
+        let merged = keys.into_iter().map(|(key, (theirs, state))| {
+            (key.into(), entries(self.merged_versions(state, theirs)))
+        });
         Ok(merged.collect())
     }
 
@@ -397,7 +407,7 @@ impl Merge<'_> {
             .await?;
         engine.hide_deleted(source, &mut keys).await?;
         let (listed, state) = keys.remove(key).unwrap_or_default();
-        let mut versions = self.both_sides(state, listed);
+        let mut versions = self.merged_versions(state, listed);
         let first = versions
             .iter()
             .position(|it| it.version_id.0 == id)
@@ -408,7 +418,7 @@ impl Merge<'_> {
 
 /// The last name of a page that is truncated.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct End {
+struct PageEnd {
     name: Vec<u8>,
     is_of_source: bool,
 }

@@ -78,7 +78,7 @@ impl KeySync<'_> {
 
 impl Engine {
     /// Records a version of the source that the mirror has written, or may replace.
-    pub(crate) async fn note_mirrored(
+    pub(crate) async fn record_mirrored(
         &self,
         bucket: BucketId,
         key: &str,

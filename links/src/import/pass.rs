@@ -69,7 +69,7 @@ struct Walk {
     mode: Option<Mode>,
     /// Limits the keys that wait for the connection's transfer slots, so that replication over the
     /// same connection does not queue behind [`KEYS_AHEAD`] keys.
-    turns: Semaphore,
+    waiting_keys: Semaphore,
     /// A key was still unreadable after [`OUTAGE_PAUSES`], so later ones don't wait.
     has_stopped_waiting: AtomicBool,
     ahead: Mutex<KeysAhead>,
@@ -135,7 +135,7 @@ impl Engine {
             && !pass.is_second_round
             && tally.unfit_bytes + tally.problems > 0;
         if phase == ImportPhase::Copying && !needs_second_round {
-            self.note_release_space(import).boxed().await?;
+            self.record_release_space(import).boxed().await?;
         }
         let mut next = import.clone();
         let (job, tally) = (&mut next.job, &import.job.pass.tally);
@@ -240,7 +240,7 @@ impl Engine {
         };
         let walk = &Arc::new(Walk {
             engine: self.clone(),
-            turns: Semaphore::new(source.remote.parallel),
+            waiting_keys: Semaphore::new(source.remote.parallel),
             has_stopped_waiting: AtomicBool::new(false),
             ahead: Mutex::default(),
             volume,
@@ -282,7 +282,7 @@ impl Engine {
         let mut timer =
             tokio::time::interval_at(tokio::time::Instant::now() + SAVE_EVERY, SAVE_EVERY);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut was_held_up = false;
+        let mut was_stalled = false;
         loop {
             let step = tokio::select! {
                 step = steps.try_next() => step?,
@@ -291,7 +291,7 @@ impl Engine {
                     let pass = &mut import.job.pass;
                     pass.tally = Tally { bytes, ..tally.clone() };
                     let obstacle = walk.source.remote.obstacle();
-                    if std::mem::replace(&mut was_held_up, obstacle.is_some()) || was_held_up {
+                    if std::mem::replace(&mut was_stalled, obstacle.is_some()) || was_stalled {
                         pass.error = obstacle;
                     }
                     pass.left_seconds = forecast.update(self.metadata.now_ms(), cost(tally.versions, bytes), total);
@@ -316,13 +316,13 @@ impl Engine {
                     if walk.mode.is_none() && import.job.awaited_keys.len() < MAX_AWAITED_KEYS {
                         import.job.awaited_keys.push(key.clone());
                     }
-                    record(&mut tally, &import.name, key, outcome);
+                    add_outcome(&mut tally, &import.name, key, outcome);
                 }
                 Some(Step::PageEnd(cursor)) => (pass.cursor, pass.saved) = (cursor, tally.clone()),
                 None => {
                     (pass.tally, pass.left_seconds) = (tally, None);
                     if let Some(volume) = &walk.volume {
-                        self.note_missing_space(import, &volume.space).await?;
+                        self.record_missing_space(import, &volume.space).await?;
                     }
                     return Ok(());
                 }
@@ -337,7 +337,7 @@ fn was_released(import: &Import) -> bool {
     facts.is_some_and(|it| it.released_ms.is_some())
 }
 
-fn record(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
+fn add_outcome(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
     tally.deleted_at_source += outcome.deleted_at_source;
     tally.removed += outcome.removed;
     tally.set_aside += outcome.set_aside;
@@ -384,7 +384,7 @@ impl Walk {
             work.push(Box::pin(async move {
                 let outcome = match mode {
                     Some(mode) => {
-                        let sync = walk.key(key.clone(), listed, record, mode, received);
+                        let sync = walk.process_key(key.clone(), listed, record, mode, received);
                         AbortOnDropHandle::new(tokio::spawn(sync)).await??
                     }
                     None => Outcome::default(),
@@ -407,7 +407,7 @@ impl Walk {
 
     /// Processes one key. An error stops the pass. A failure that concerns only this key is
     /// returned as an `Outcome`.
-    async fn key(
+    async fn process_key(
         self: Arc<Self>,
         key: String,
         listed: Option<(Vec<Version>, KeyState)>,
@@ -416,7 +416,7 @@ impl Walk {
         received: Arc<AtomicU64>,
     ) -> Result<Outcome> {
         let record = record.as_ref();
-        let _turn = self.turns.acquire().await;
+        let _permit = self.waiting_keys.acquire().await;
         let source = Source {
             received: Some(received),
             ..self.source.clone()
@@ -432,9 +432,9 @@ impl Walk {
             self.volume.as_ref().map(|it| &it.space),
         );
         let (listed, record, keeps_both) =
-            match sync.settle_return(known, record, space).boxed().await? {
+            match sync.resolve_return(known, record, space).boxed().await? {
                 AfterReturn::Unaffected => (listed, record, false),
-                AfterReturn::Settled => {
+                AfterReturn::Resolved => {
                     // The conflict has kept the earlier syncs from following MinIO's deletes.
                     sync.mode.deletes = mode.repairs;
                     (None, None, false)
@@ -446,17 +446,17 @@ impl Walk {
         let Some(volume) = &self.volume else {
             return match keeps_both {
                 true => sync.copy_undisputed().await,
-                false => self.settle(&sync, listed, record).await,
+                false => self.reconcile(&sync, listed, record).await,
             };
         };
-        let _claim = match volume.admit(&sync, listed.as_ref()).await? {
-            Admission::Granted(claim) => claim,
+        let _reservation = match volume.admit(&sync, listed.as_ref()).await? {
+            Admission::Granted(reservation) => reservation,
             Admission::Skipped(outcome) => return Ok(outcome),
         };
         if keeps_both {
             return sync.copy_undisputed().await;
         }
-        let copied = self.settle(&sync, listed, record).boxed().await?;
+        let copied = self.reconcile(&sync, listed, record).boxed().await?;
         let Some(versions) = volume
             .releasable(&sync)
             .await?
@@ -471,7 +471,7 @@ impl Walk {
             ..mode
         };
         let verified = self
-            .settle(&KeySync { mode, ..sync }, None, None)
+            .reconcile(&KeySync { mode, ..sync }, None, None)
             .boxed()
             .await?;
         match verified.problem {
@@ -481,7 +481,7 @@ impl Walk {
     }
 
     /// Compares a key, and waits out short outages.
-    async fn settle(
+    async fn reconcile(
         &self,
         sync: &KeySync<'_>,
         listed: Option<(Vec<Version>, KeyState)>,
@@ -493,7 +493,7 @@ impl Walk {
             let slots = &self.source.remote.slots;
             async move {
                 let _slot = slots.acquire().await;
-                sync.settle(listed, record).await
+                sync.reconcile(listed, record).await
             }
             .boxed()
         };

@@ -20,7 +20,7 @@ use super::labels;
 use super::source::Source;
 use super::sync_key::{KeySync, Mode, is_same_write};
 use super::volume::pass::missing_bytes;
-use super::volume::space::Claim;
+use super::volume::space::Reservation;
 use crate::Engine;
 use crate::remote::{Description, Result, TransferError};
 
@@ -136,7 +136,7 @@ impl Engine {
         }
         // Reads continue while the database takes no writes. Without the record, a later write may be reported as a conflict.
         if known.seen.is_none_or(|it| it.etag != theirs.etag)
-            && let Err(error) = unless_ended(self.note_read(&theirs).await)
+            && let Err(error) = unless_ended(self.record_read(&theirs).await)
         {
             tracing::warn!(%error, bucket = source.name.as_str(), key, "could not record a read from the source of an import");
         }
@@ -161,7 +161,7 @@ impl Engine {
     }
 
     /// Lets clients and the mirror replace this version of the source, and makes passes visit its key.
-    pub(super) async fn note_read(&self, theirs: &Version) -> Result<()> {
+    pub(super) async fn record_read(&self, theirs: &Version) -> Result<()> {
         if theirs.is_current || theirs.version_id.is_null() {
             self.metadata
                 .note_seen(
@@ -224,7 +224,7 @@ impl Engine {
         let Some(source) = &unless_ended(self.source(bucket).await)? else {
             return Ok(());
         };
-        let _claim = self.claim_space(source, key, mode).boxed().await?;
+        let _reservation = self.reserve_space(source, key, mode).boxed().await?;
         KeySync {
             engine: self,
             source,
@@ -238,7 +238,12 @@ impl Engine {
 
     /// Reserves space for copying a key from MinIO's volume. The volume may share the disk, so a
     /// copy that does not fit would fill it and block all other uploads.
-    async fn claim_space(&self, source: &Source, key: &str, mode: Mode) -> Result<Option<Claim>> {
+    async fn reserve_space(
+        &self,
+        source: &Source,
+        key: &str,
+        mode: Mode,
+    ) -> Result<Option<Reservation>> {
         if source.remote.volume.is_none() {
             return Ok(None);
         }
@@ -248,11 +253,11 @@ impl Engine {
         }
         let bytes = missing_bytes(&versions, &self.key_state(source.bucket, key).await?);
         let context = self.gateway.existing_bucket(&source.name).await?;
-        let claim = self
+        let reservation = self
             .remotes
             .space
-            .claim_for_client(&context.bucket.policy, bytes);
-        claim.await.map_err(|missing| {
+            .reserve_for_client(&context.bucket.policy, bytes);
+        reservation.await.map_err(|missing| {
             TransferError::Local(provoked(format!(
                 "This request must first copy the object from MinIO's files, which needs {} MiB more free space. Add space, \
                  or move the bucket with `holdfast admin import release`.",
@@ -276,7 +281,7 @@ impl Engine {
     }
 
     /// Records an imported version that a client is about to change.
-    pub(super) async fn note_change(
+    pub(super) async fn record_before_change(
         &self,
         bucket: BucketId,
         key: &str,

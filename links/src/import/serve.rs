@@ -83,7 +83,7 @@ impl ImportSource for Remotes {
             }
             CopyUp::Labels(id) => drop(unless_ended(engine.refresh_labels(bucket, key, id).await)?),
             CopyUp::Seen(id) => {
-                unless_ended(engine.note_change(bucket, key, id).await)?;
+                unless_ended(engine.record_before_change(bucket, key, id).await)?;
                 unless_ended(engine.mark_earlier_change(bucket, key).await)?;
             }
         }

@@ -22,7 +22,7 @@ use setting::{SETTINGS, Setting};
 
 /// Settings that refer to resources of the other store and are not imported. Each entry is the
 /// subresource, a string that shows that it is in use, and the note for the operator.
-const LEFT_BEHIND: [(&str, &str, &str); 3] = [
+const NOT_IMPORTED: [(&str, &str, &str); 3] = [
     (
         "notification",
         "<Event>",
@@ -65,7 +65,7 @@ pub fn refused_setting(error: &TransferError) -> Option<&'static str> {
 impl Source {
     /// Reads a setting's document. Returns `None` if the bucket or the store does not have the
     /// setting.
-    async fn setting(&self, name: &str, sign: &str) -> Result<Option<String>> {
+    async fn setting(&self, name: &str, marker: &str) -> Result<Option<String>> {
         match self.request(Method::GET, "").query(name, "").send().await {
             Err(error)
                 if matches!(error.status(), Some(404 | 405 | 501))
@@ -79,7 +79,7 @@ impl Source {
             }
             // A store may ignore a subresource that it does not know.
             response => Ok(Some(response?.text().await?)
-                .filter(|it| it.contains(sign) && !it.contains("<ListBucketResult"))),
+                .filter(|it| it.contains(marker) && !it.contains("<ListBucketResult"))),
         }
     }
 
@@ -120,8 +120,8 @@ impl Source {
     }
 
     /// The source's document, with the bucket's name here.
-    async fn original(&self, setting: Setting) -> Result<Option<String>> {
-        let Some(mut document) = self.setting(setting.name, setting.sign).await? else {
+    async fn source_document(&self, setting: Setting) -> Result<Option<String>> {
+        let Some(mut document) = self.setting(setting.name, setting.marker).await? else {
             return Ok(None);
         };
         if setting.name == "policy" {
@@ -143,10 +143,11 @@ impl Source {
         if setting.name != "policy" || recorded.is_none() || !self.is_minio().await? {
             return Ok(false);
         }
-        let original = self.original(setting).await?;
+        let original = self.source_document(setting).await?;
         let rewrite =
             original.and_then(|it| minio_policy::rewrite_of_0_22(&serde_json::from_str(&it).ok()?));
-        Ok(setting.meaning(self, rewrite.as_deref()) == setting.meaning(self, recorded))
+        Ok(setting.canonical_form(self, rewrite.as_deref())
+            == setting.canonical_form(self, recorded))
     }
 
     /// The source's document, rewritten so that it means the same here. `notes` gets what is left out.
@@ -155,7 +156,7 @@ impl Source {
         setting: Setting,
         notes: &mut Vec<String>,
     ) -> Result<Option<String>> {
-        let Some(mut document) = self.original(setting).await? else {
+        let Some(mut document) = self.source_document(setting).await? else {
             return Ok(None);
         };
         if setting.name == "policy" && self.is_minio().await? {
@@ -207,7 +208,7 @@ impl Source {
         there: Option<&str>,
     ) -> Result<bool> {
         let here = engine
-            .own_setting(
+            .local_setting(
                 &Self {
                     bucket,
                     ..self.clone()
@@ -227,7 +228,7 @@ impl Source {
             .is_some_and(|it| !has_default || it.contains("<DefaultRetention>"));
         Ok(is_chosen
             && (there.is_some() || setting.is_risky())
-            && setting.meaning(self, here.as_deref()) != setting.meaning(self, there))
+            && setting.canonical_form(self, here.as_deref()) != setting.canonical_form(self, there))
     }
 
     async fn needs_kms_key(&self, engine: &Engine, existing: Option<BucketId>) -> Result<bool> {
@@ -323,8 +324,8 @@ impl Source {
         if self.is_unsorted {
             settings.notes.push("until the copy has ended, listings of more than 10,000 entries get 503: SeaweedFS does not sort its own".to_owned());
         }
-        for (name, sign, note) in LEFT_BEHIND {
-            if let Ok(Some(_)) = self.setting(name, sign).await {
+        for (name, marker, note) in NOT_IMPORTED {
+            if let Ok(Some(_)) = self.setting(name, marker).await {
                 settings.notes.push(note.to_owned());
             }
         }
@@ -342,15 +343,15 @@ impl Engine {
     ) -> Result<(Vec<String>, SeenSettings)> {
         let mut seen = SeenSettings::new();
         for (setting, there) in settings.documents {
-            let mut here = self.own_setting(source, setting).await?;
-            if there.is_some() && !setting.is_own_key(here.as_deref()) {
+            let mut here = self.local_setting(source, setting).await?;
+            if there.is_some() && !setting.has_local_kms_key(here.as_deref()) {
                 let stored = self.force_setting(source, setting, there.as_deref()).await;
                 if stored.map_err(|error| TransferError::Refused(obstacle(setting.name, &error)))? {
                     settings.notes.push(
                         "the bucket policy allows public access, as at the source".to_owned(),
                     );
                 }
-                here = self.own_setting(source, setting).await?;
+                here = self.local_setting(source, setting).await?;
             } else if ["tagging", "cors", "website"].contains(&setting.name) {
                 // A setting that only this store has counts as a local change.
                 here = None;

@@ -23,7 +23,7 @@ use holdfast_s3_client::{
 };
 use http::Method;
 
-use super::identity::History;
+use super::identity::RollbackEvidence;
 use crate::Engine;
 use crate::remote::{
     Description, PARTS_AT_ONCE, Remote, Result, Transfer, TransferError, is_ambiguous, volume,
@@ -44,7 +44,7 @@ pub(crate) struct Source {
     pub(super) is_finishing: bool,
     /// Whether an ETag that looks like an MD5 has to be that of the received bytes.
     pub(super) checks_etags: bool,
-    pub(super) history: Arc<tokio::sync::OnceCell<History>>,
+    pub(super) history: Arc<tokio::sync::OnceCell<RollbackEvidence>>,
     pub(super) bucket: BucketId,
     pub(super) is_versioned: bool,
     /// Whether the source's listings are not sorted by key.
@@ -67,14 +67,14 @@ impl Engine {
     pub(crate) async fn source(&self, bucket: BucketId) -> Result<Source> {
         let import = self.metadata.imports(Some(bucket)).await?.pop();
         let import = import.ok_or(TransferError::Changed)?;
-        match self.has_whole_volume(&import).await? {
+        match self.is_volume_fully_copied(&import).await? {
             true => Err(TransferError::Changed),
             false => self.source_of(&import).await,
         }
     }
 
     /// Whether the bucket was copied from MinIO's volume, and MinIO has not run since. Its files may be missing by now.
-    async fn has_whole_volume(&self, import: &Import) -> Result<bool> {
+    async fn is_volume_fully_copied(&self, import: &Import) -> Result<bool> {
         let facts = &import.job.source;
         let (Some(known), Some(link), true) = (&facts.volume, &import.link, facts.is_switched)
         else {
@@ -141,7 +141,7 @@ impl Source {
 
     async fn admit(&self, len: u64) -> Transfer {
         let counted = if self.is_throttled { len } else { 0 };
-        self.remote.line.admit_download(counted).await
+        self.remote.limiter.admit_download(counted).await
     }
 
     pub(super) fn request(&self, method: Method, key: &str) -> Request {
@@ -168,7 +168,7 @@ impl Source {
     }
 
     /// A listing of all versions.
-    pub(super) fn everything(&self) -> ListRequest<'_> {
+    pub(super) fn list_all_request(&self) -> ListRequest<'_> {
         ListRequest {
             bucket: &self.remote_name,
             versions: self.is_versioned,
@@ -204,7 +204,7 @@ impl Source {
     pub(super) async fn probe(&self) -> Result<()> {
         let first = ListRequest {
             limit: 2,
-            ..self.everything()
+            ..self.list_all_request()
         };
         self.list(first, &Marker::default()).await.map(drop)
     }
@@ -244,7 +244,7 @@ impl Source {
             prefix: key,
             delimiter: self.is_unsorted.then_some("/"),
             limit: 20,
-            ..self.everything()
+            ..self.list_all_request()
         };
         let (mut versions, mut from) = (Vec::new(), Marker::default());
         loop {
@@ -333,7 +333,7 @@ impl Source {
         }))
     }
 
-    fn of_version(&self, method: Method, version: &Version) -> Request {
+    fn version_request(&self, method: Method, version: &Version) -> Request {
         let id = self.is_versioned.then_some(version.version_id.0.as_str());
         self.request(method, &String::from_utf8_lossy(&version.key))
             .optional_query("versionId", id)
@@ -344,7 +344,7 @@ impl Source {
         version: &Version,
         response: &http::HeaderMap,
     ) -> Result<Description> {
-        Description::read(response, self.of_version(Method::GET, version)).await
+        Description::read(response, self.version_request(Method::GET, version)).await
     }
 
     /// Sends a read of `version`. Fails with `Changed` if the response has another ETag.
@@ -370,12 +370,12 @@ impl Source {
             })
             .await;
         let request = self
-            .of_version(method, version)
+            .version_request(method, version)
             .header("x-amz-checksum-mode", "ENABLED");
         let Response { headers, body } = Self::send(version, request).await?;
         Ok((
             self.description(version, &headers).await?,
-            self.exactly(body, version.size, transfer),
+            self.with_exact_len(body, version.size, transfer),
         ))
     }
 
@@ -420,7 +420,7 @@ impl Source {
         });
         let response = Self::send(
             version,
-            self.of_version(Method::GET, version).headers(header),
+            self.version_request(Method::GET, version).headers(header),
         )
         .await?;
         if !is_whole && content_range(&response).as_ref() != Some(&range) {
@@ -430,12 +430,12 @@ impl Source {
             .into());
         }
         let has_kms_key = Description::names_kms(&response.headers);
-        let bytes = self.exactly(response.body, range.end - range.start, transfer);
+        let bytes = self.with_exact_len(response.body, range.end - range.start, transfer);
         Ok((bytes, has_kms_key))
     }
 
     /// Wraps a body so that it ends with an error unless it has exactly `len` bytes.
-    fn exactly(&self, body: Body, len: u64, transfer: Transfer) -> ByteStream {
+    fn with_exact_len(&self, body: Body, len: u64, transfer: Transfer) -> ByteStream {
         let broken = |cause: &dyn std::fmt::Display| {
             S3Error::message(
                 ErrorCode::IncompleteBody,
@@ -459,13 +459,13 @@ impl Source {
                 let piece = body
                     .try_next()
                     .await
-                    .inspect_err(|error| transfer.failed(error));
+                    .inspect_err(|error| transfer.record_failure(error));
                 match piece.map_err(|error| broken(&error))? {
                     Some(piece) if piece.len() as u64 <= left => {
                         let left = left - piece.len() as u64;
-                        transfer.moved(piece.len());
+                        transfer.record_bytes(piece.len());
                         if left == 0 {
-                            transfer.arrived();
+                            transfer.record_success();
                         }
                         Ok(Some((piece, (body, left, transfer))))
                     }
@@ -480,7 +480,7 @@ impl Source {
     /// `None` if the source does not serve this part.
     async fn head_part(&self, version: &Version, number: u32) -> Result<Option<Response>> {
         match self
-            .of_version(Method::HEAD, version)
+            .version_request(Method::HEAD, version)
             .query("partNumber", &number.to_string())
             .send()
             .await
@@ -514,15 +514,15 @@ impl Source {
         let mut heads = heads.buffered(PARTS_AT_ONCE).boxed();
         let (mut parts, mut end) = (Vec::new(), 0);
         while let Some(head) = heads.try_next().await? {
-            let least = if parts.len() + 1 == count as usize {
+            let min_len = if parts.len() + 1 == count as usize {
                 0
             } else {
                 MIN_PART_LEN
             };
             let len = head.and_then(|it| it.number("content-length"));
-            let Some(len) = len
-                .filter(|len| (least..=MAX_SINGLE_BODY_LEN.min(version.size - end)).contains(len))
-            else {
+            let Some(len) = len.filter(|len| {
+                (min_len..=MAX_SINGLE_BODY_LEN.min(version.size - end)).contains(len)
+            }) else {
                 return Ok(Vec::new());
             };
             parts.push(end..end + len);

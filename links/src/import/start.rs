@@ -164,7 +164,7 @@ impl Engine {
                 .list(
                     ListRequest {
                         limit: PREVIEW_LEN,
-                        ..source.everything()
+                        ..source.list_all_request()
                     },
                     &Marker { key, token },
                 )

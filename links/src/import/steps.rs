@@ -142,7 +142,7 @@ impl Engine {
     }
 }
 
-fn next_phase(name: &str, now: ImportPhase, step: ImportStep) -> Result<Option<ImportPhase>> {
+fn next_phase(name: &str, phase: ImportPhase, step: ImportStep) -> Result<Option<ImportPhase>> {
     use ImportPhase::{
         Copying, Counting, Finished, Finishing, Locking, Stopping, Verified, Verifying,
     };
@@ -151,7 +151,7 @@ fn next_phase(name: &str, now: ImportPhase, step: ImportStep) -> Result<Option<I
             "the import of bucket {name} {reason}"
         )))
     };
-    match (step, now) {
+    match (step, phase) {
         (ImportStep::Finish | ImportStep::Release, Finished) => Ok(None),
         (ImportStep::Finish | ImportStep::Release, Locking) => Ok(Some(Locking)),
         (ImportStep::Stop, Locking) => {

@@ -23,7 +23,7 @@ use holdfast_s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use http::Method;
 
 use super::choices::{Cause, Finding};
-use super::copy::Placement;
+use super::copy::CopyMode;
 use super::deleted::Disposal;
 use super::mirrored::is_unknown;
 use super::source::Source;
@@ -196,13 +196,13 @@ impl KeySync<'_> {
                 }
                 continue;
             }
-            let place = ImportPlace {
+            let position = ImportPlace {
                 beneath: beneath.clone(),
                 newest,
                 replaces: own.map(|it| it.uid),
                 ..ImportPlace::default()
             };
-            match self.difference(theirs, own, state, &place).await? {
+            match self.difference(theirs, own, state, &position).await? {
                 Some(Cause::Outdated(_)) if self.is_late_write(theirs, own, state) => {
                     result.findings.push(Finding {
                         cause: Cause::AfterSwitch,
@@ -211,7 +211,7 @@ impl KeySync<'_> {
                     })
                 }
                 Some(Cause::Outdated(_)) if self.mode.repairs && !state.is_overridden(&id.0) => {
-                    let is_copied = self.copy(theirs, state, place).boxed().await?;
+                    let is_copied = self.copy(theirs, state, position).boxed().await?;
                     if !is_copied {
                         continue;
                     }
@@ -281,19 +281,24 @@ impl KeySync<'_> {
     }
 
     /// Copies a version. Returns false if it was skipped.
-    async fn copy(&self, theirs: &Version, state: &KeyState, place: ImportPlace) -> Result<bool> {
+    async fn copy(
+        &self,
+        theirs: &Version,
+        state: &KeyState,
+        position: ImportPlace,
+    ) -> Result<bool> {
         let source = self.source;
         // A pass takes the copy of an old version as proof that the source is the same.
         let is_proof = !source.is_throttled && source.is_earlier(theirs);
-        if place.beneath.is_none() && (place.newest.is_some() || is_proof) {
+        if position.beneath.is_none() && (position.newest.is_some() || is_proof) {
             source.check_identity().await?;
         }
-        let is_noncurrent =
-            place.beneath.is_some() || state.versions.first().is_some_and(|it| !it.is_imported());
-        let may_skip = self.mode.skips_refused && is_noncurrent && place.replaces.is_none();
+        let is_noncurrent = position.beneath.is_some()
+            || state.versions.first().is_some_and(|it| !it.is_imported());
+        let may_skip = self.mode.skips_refused && is_noncurrent && position.replaces.is_none();
         match self
             .engine
-            .copy_version(source, theirs, Placement::Import(place))
+            .copy_version(source, theirs, CopyMode::Import(position))
             .await
         {
             Err(error) if may_skip && !error.is_transient() => {
@@ -371,7 +376,7 @@ impl KeySync<'_> {
         theirs: &Version,
         own: Option<&Version>,
         state: &KeyState,
-        place: &ImportPlace,
+        position: &ImportPlace,
     ) -> Result<Option<Cause>> {
         let Some(own) = own else {
             return Ok(Some(Cause::Outdated("it is missing here")));
@@ -388,7 +393,7 @@ impl KeySync<'_> {
         } else if state.is_overridden(&own.version_id.0) {
             None
         } else if theirs.last_modified_ms < own.last_modified_ms {
-            Some(Cause::Older(place.clone()))
+            Some(Cause::Older(position.clone()))
         } else {
             Some(Cause::Outdated(if is_lost {
                 UNREADABLE

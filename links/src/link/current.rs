@@ -51,7 +51,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Returns the receipt which proves that this store last saw or wrote this object there.
-    pub(super) fn base_of(&self, there: &Observed) -> Option<Receipt> {
+    pub(super) fn matching_receipt(&self, there: &Observed) -> Option<Receipt> {
         let seen = self.receipts.get(&Receipt::SEEN);
         let mut candidates = Vec::from_iter(seen.cloned());
         // Without an id, an earlier receipt would also match a later write of the same bytes.
@@ -62,12 +62,12 @@ impl<'a> Reconciler<'a> {
             } else {
                 1
             };
-            candidates.extend(self.deleted().into_iter().map(|it| it.1));
+            candidates.extend(self.receipts_of_deleted().into_iter().map(|it| it.1));
             candidates.extend(
                 self.versions
                     .iter()
                     .rev()
-                    .filter_map(|it| self.sent(it))
+                    .filter_map(|it| self.receipt_for(it))
                     .take(count)
                     .cloned(),
             );
@@ -79,7 +79,7 @@ impl<'a> Reconciler<'a> {
     /// tags as an old version, but an object without one loses them, so its tags must be known too.
     pub(super) fn may_replace(&self, there: &Observed) -> bool {
         let Receipt { id, tags, .. } = &there.receipt;
-        self.base_of(there).is_some_and(|base| {
+        self.matching_receipt(there).is_some_and(|base| {
             id.is_some()
                 || tags.is_empty()
                 || base.tags == *tags
@@ -88,7 +88,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Sends a new version; `None` deletes the key. Returns false after a conflict.
-    pub(super) async fn advance(
+    pub(super) async fn send_next(
         &mut self,
         version: Option<&'a Version>,
         there: &Lookup,
@@ -111,7 +111,7 @@ impl<'a> Reconciler<'a> {
         if is_undeleted {
             there = self.observe_current().await?;
         }
-        let sent = self.sent(version).cloned().unwrap_or_default();
+        let sent = self.receipt_for(version).cloned().unwrap_or_default();
         let is_mirror = self.visit.to.route.plan.is_mirror();
         let dispute = match &there.object {
             None if version.is_delete_marker => return Ok(()),
@@ -131,7 +131,7 @@ impl<'a> Reconciler<'a> {
             Some(object)
                 if object.has_receipt(&sent) || self.visit.is_same(version, object).await? =>
             {
-                let known = self.base_of(object).unwrap_or(sent);
+                let known = self.matching_receipt(object).unwrap_or(sent);
                 return self.adopt_current(version, object, Some(&known)).await;
             }
             Some(object) if !self.may_replace(object) => Some(Dispute::WrittenThere),
@@ -166,7 +166,7 @@ impl<'a> Reconciler<'a> {
         if self.versions.last().is_none_or(|it| it.is_delete_marker) {
             return Ok(false);
         }
-        let mut markers = self.deleted();
+        let mut markers = self.receipts_of_deleted();
         markers.retain(|(_, it)| it.etag.is_empty() && !it.is_skipped);
         for (_, marker) in &markers {
             let id = marker.id.as_deref().filter(|it| !it.is_empty());
@@ -197,12 +197,15 @@ impl<'a> Reconciler<'a> {
         .to_string();
         match self.report.choice(&theirs, &ours) {
             Choice::Here if !matches!(dispute, Dispute::OnlyThere) => {
-                let given_up = there
+                let discarded = there
                     .object
                     .as_ref()
                     .filter(|_| self.visit.to.origin.is_none());
-                self.save(vec![(Receipt::SEEN, given_up.map(|it| it.receipt.clone()))])
-                    .await?;
+                self.save(vec![(
+                    Receipt::SEEN,
+                    discarded.map(|it| it.receipt.clone()),
+                )])
+                .await?;
                 return self.replace(version, there).await.map(|()| true);
             }
             Choice::There => self.fetch_current(there.object.as_ref()).boxed().await?,
@@ -233,7 +236,7 @@ impl<'a> Reconciler<'a> {
         let object = version.filter(|it| !it.is_delete_marker);
         if let Some(object) = object {
             self.visit.check_sendable(object, there.is_none()).await?;
-            self.announce(object).await?;
+            self.record_in_flight(object).await?;
         }
         let class = object.and_then(|it| self.rule_for(it)?.class.as_deref());
         let mut receipt = match (object, there) {

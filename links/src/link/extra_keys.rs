@@ -73,7 +73,8 @@ impl Reconciler<'_> {
         // Ignore a Holdfast's `REPLICA`, whose original was deleted here, and its `PENDING` write,
         // which is on its way here.
         let Some(object) = there.object.as_ref().filter(|it| {
-            self.base_of(it).is_none() && !matches!(&*it.replication_status, "REPLICA" | "PENDING")
+            self.matching_receipt(it).is_none()
+                && !matches!(&*it.replication_status, "REPLICA" | "PENDING")
         }) else {
             return Ok(());
         };

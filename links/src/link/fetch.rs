@@ -52,10 +52,10 @@ impl Reconciler<'_> {
             ..Receipt::skipped()
         };
         let unsent = self
-            .wanted()
+            .selected_versions()
             .into_iter()
             .rev()
-            .take_while(|it| self.sent(it).is_none());
+            .take_while(|it| self.receipt_for(it).is_none());
         let mut changes: Vec<_> = unsent.map(|it| (it.uid, Some(waived.clone()))).collect();
         changes.push((Receipt::SEEN, receipt.clone()));
         changes.extend(new.map(|it| (it.uid, Some(receipt.unwrap_or_default()))));

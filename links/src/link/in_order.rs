@@ -21,16 +21,16 @@ const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;
 
 impl<'a> Reconciler<'a> {
     pub(super) async fn send_in_order(&mut self) -> Result<()> {
-        let wanted = self.wanted();
+        let wanted = self.selected_versions();
         let Some(&last) = wanted.last() else {
-            return self.keep_base().await;
+            return self.keep_seen_receipt().await;
         };
         if self.visit.queued.is_compared {
             self.forget_lost(&wanted).await?;
         }
         let mut there = self.observe_current().await?;
         self.adopt(&wanted, &there).await?;
-        let (passed, unsent) = wanted.split_at(self.first_unsent(&wanted));
+        let (overtaken, unsent) = wanted.split_at(self.first_unsent(&wanted));
         if unsent.is_empty() {
             self.confirm(last, std::mem::take(&mut there)).await?;
         }
@@ -38,22 +38,22 @@ impl<'a> Reconciler<'a> {
             if index > 0 {
                 there = self.observe_current().await?;
             }
-            if !self.advance(Some(version), &there).await? {
+            if !self.send_next(Some(version), &there).await? {
                 break;
             }
         }
-        self.skip_missing(passed).await?;
+        self.skip_missing(overtaken).await?;
         self.update_all(&wanted).await
     }
 
     /// Saves the last receipt as `SEEN`, so that it outlives its version. Releases before 0.13
     /// stored no `SEEN`.
-    async fn keep_base(&mut self) -> Result<()> {
+    async fn keep_seen_receipt(&mut self) -> Result<()> {
         if !self.receipts.contains_key(&Receipt::SEEN)
-            && !self.deleted().is_empty()
+            && !self.receipts_of_deleted().is_empty()
             && let Some(there) = self.observe_current().await?.object
         {
-            self.save(vec![(Receipt::SEEN, self.base_of(&there))])
+            self.save(vec![(Receipt::SEEN, self.matching_receipt(&there))])
                 .await?;
         }
         Ok(())
@@ -62,7 +62,7 @@ impl<'a> Reconciler<'a> {
     fn first_unsent(&self, wanted: &[&Version]) -> usize {
         wanted
             .iter()
-            .rposition(|it| self.sent(it).is_some())
+            .rposition(|it| self.receipt_for(it).is_some())
             .map_or(0, |index| index + 1)
     }
 
@@ -70,7 +70,9 @@ impl<'a> Reconciler<'a> {
     async fn forget_lost(&mut self, wanted: &[&'a Version]) -> Result<()> {
         let (mut lost, mut has_object) = (Vec::new(), false);
         for &version in wanted {
-            if !version.is_delete_marker && self.sent(version).is_some_and(|it| it.id.is_some()) {
+            if !version.is_delete_marker
+                && self.receipt_for(version).is_some_and(|it| it.id.is_some())
+            {
                 match self.compare(version).await? {
                     true => has_object = true,
                     false => lost.push(version),
@@ -126,7 +128,7 @@ impl<'a> Reconciler<'a> {
         let older = self.versions.iter().take_while(|it| it.uid != next.uid);
         let previous = older.filter(|it| !it.is_delete_marker).last();
         if let Some(previous) = previous
-            && self.sent(previous).is_none()
+            && self.receipt_for(previous).is_none()
             && self.visit.is_same(previous, there).await?
         {
             let seen = Visit::with_state_of(previous, there.adopted(None));
@@ -227,10 +229,10 @@ impl<'a> Reconciler<'a> {
 
     /// Reports the older versions that the destination lacks although it has a newer one, if it
     /// keeps versions.
-    async fn skip_missing(&mut self, passed: &[&Version]) -> Result<()> {
+    async fn skip_missing(&mut self, overtaken: &[&Version]) -> Result<()> {
         let keeps_versions = self.receipts.values().any(|it| it.id.is_some());
         let mut changes = Vec::new();
-        for &version in passed {
+        for &version in overtaken {
             if self
                 .receipts
                 .get(&version.uid)

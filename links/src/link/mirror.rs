@@ -64,12 +64,12 @@ impl<'a> Reconciler<'a> {
             self.recognise(current, object).await?;
         }
         match (
-            current.filter(|it| self.sent(it).is_some()),
+            current.filter(|it| self.receipt_for(it).is_some()),
             self.obstacle(current, &there, is_untouched),
         ) {
             (Some(sent), _) => self.confirm(sent, there).await?,
             (None, Some(dispute)) => drop(self.dispute(dispute, current, &there).await?),
-            (None, None) => drop(self.advance(current, &there).await?),
+            (None, None) => drop(self.send_next(current, &there).await?),
         }
         self.update_all(current.as_slice()).await
     }
@@ -105,7 +105,7 @@ impl<'a> Reconciler<'a> {
 
     /// Stores a receipt for the source's object if it equals the current one, or if clients could see it here.
     async fn recognise(&mut self, current: Option<&'a Version>, there: &Observed) -> Result<()> {
-        let mut base = self.base_of(there);
+        let mut base = self.matching_receipt(there);
         // An import of only current objects does not know their ids.
         if base.is_none() && self.visit.bucket.bucket.versioning == Versioning::Unversioned {
             let seen = self
@@ -119,7 +119,7 @@ impl<'a> Reconciler<'a> {
                 self.save(vec![(Receipt::SEEN, base.clone())]).await?;
             }
         }
-        if let Some(current) = current.filter(|it| self.sent(it).is_none())
+        if let Some(current) = current.filter(|it| self.receipt_for(it).is_none())
             && (base.is_none() || current.is_imported())
             && self.visit.is_same(current, there).await?
         {
@@ -204,7 +204,7 @@ impl OpenRoute {
             .engine
             .source_of(&import)
             .await?
-            .may_be_another()
+            .may_be_another_bucket()
             .await?;
         Ok(is_same_bucket.then_some(import.job.source_began_ms))
     }

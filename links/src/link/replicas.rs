@@ -18,31 +18,31 @@ use crate::remote::{Result, TransferError};
 
 /// Size from which a HEAD precedes the upload. Sending a smaller replica twice costs less than a
 /// HEAD before each.
-const LOOK_FIRST_FROM: u64 = 1 << 20;
+const HEAD_FIRST_MIN_BYTES: u64 = 1 << 20;
 
 impl<'a> Reconciler<'a> {
     pub(super) async fn send_replicas(&mut self) -> Result<()> {
-        let (wanted, is_compared) = (self.wanted(), self.visit.queued.is_compared);
+        let (wanted, is_compared) = (self.selected_versions(), self.visit.queued.is_compared);
         let is_new_write = self
             .versions
             .last()
-            .is_some_and(|it| self.sent(it).is_none());
+            .is_some_and(|it| self.receipt_for(it).is_none());
         if is_compared {
             self.forget_lost_replicas(&wanted).await?;
         }
         for &version in &wanted {
-            if self.sent(version).is_none() {
+            if self.receipt_for(version).is_none() {
                 let sent = self.send_replica(version).boxed().await;
                 self.leave_out_if_refused(version, sent)?;
             }
         }
         self.update_all(&wanted).await?;
-        if !self.deleted().is_empty() && self.visit.observe(None).await?.is_marker {
+        if !self.receipts_of_deleted().is_empty() && self.visit.observe(None).await?.is_marker {
             self.remove_own_markers().await?;
         }
         match wanted
             .last()
-            .filter(|it| self.is_newest(it) && self.sent(it).is_some())
+            .filter(|it| self.is_newest(it) && self.receipt_for(it).is_some())
         {
             Some(current) if is_compared || !is_new_write || self.report.has_record() => {
                 self.check_current(current).boxed().await
@@ -55,7 +55,7 @@ impl<'a> Reconciler<'a> {
         let mut lost = Vec::new();
         let mut is_older_there = false;
         for &version in wanted {
-            if self.sent(version).is_none() {
+            if self.receipt_for(version).is_none() {
                 continue;
             }
             is_older_there = match version.is_delete_marker {
@@ -79,18 +79,18 @@ impl<'a> Reconciler<'a> {
         // An earlier attempt may have arrived without the tags or lock, and recording them as in
         // flight would hide that.
         let has_tags_or_lock = !Receipt::default().is_up_to_date(version);
-        let looks_first = has_tags_or_lock
-            || version.size >= LOOK_FIRST_FROM
+        let checks_first = has_tags_or_lock
+            || version.size >= HEAD_FIRST_MIN_BYTES
             || self.report.sends_replicas
             || self.receipts.contains_key(&Receipt::IN_FLIGHT);
         // An imported version may be going back to its source.
-        if looks_first && self.adopt_replica(version, &id).await?
+        if checks_first && self.adopt_replica(version, &id).await?
             || version.is_imported() && self.adopt_replica(version, &version.version_id.0).await?
         {
             return Ok(());
         }
         if has_tags_or_lock {
-            self.announce(version).await?;
+            self.record_in_flight(version).await?;
         }
         let class = self.rule_for(version).and_then(|it| it.class.as_deref());
         let sent = match version.is_delete_marker {
@@ -150,16 +150,23 @@ impl<'a> Reconciler<'a> {
             None if version.is_delete_marker => return Ok(()),
             None => Dispute::DeletedThere,
             Some(object)
-                if self.sent(version).is_some_and(|it| object.has_receipt(it))
+                if self
+                    .receipt_for(version)
+                    .is_some_and(|it| object.has_receipt(it))
                     || has_tags_and_lock_of(version, object)
                         && self.visit.is_same(version, object).await? =>
             {
                 return Ok(());
             }
-            Some(object) if self.deleted().iter().any(|it| object.has_receipt(&it.1)) => {
+            Some(object)
+                if self
+                    .receipts_of_deleted()
+                    .iter()
+                    .any(|it| object.has_receipt(&it.1)) =>
+            {
                 Dispute::VersionDeletedHere
             }
-            Some(object) if version.is_delete_marker && self.base_of(object).is_some() => {
+            Some(object) if version.is_delete_marker && self.matching_receipt(object).is_some() => {
                 Dispute::MarkerRemovedThere
             }
             // If the other site replicates it here, its arrival clears the record.

@@ -62,7 +62,7 @@ impl Engine {
     /// worker's lease.
     pub fn run_route(self, route: Route, lease: Metadata) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let mut report = Report {
+            let mut status = ErrorStatus {
                 metadata: &self.metadata,
                 lease: &lease,
                 route: route.id,
@@ -77,19 +77,19 @@ impl Engine {
                     }
                 };
                 let open = OpenRoute::open(self.clone(), route, Arc::clone(&remote), lease.clone());
-                let earlier = report.recorded.clone();
-                let open = report
+                let earlier = status.recorded.clone();
+                let open = status
                     .during(open.boxed(), || {
                         remote.obstacle().or_else(|| earlier.clone())
                     })
                     .await?;
-                report.set(remote.obstacle()).await?;
-                report
+                status.set(remote.obstacle()).await?;
+                status
                     .during(Arc::new(open).drain().boxed(), || remote.obstacle())
                     .await
             };
             let result = run.await;
-            report
+            status
                 .set(result.as_ref().err().map(ToString::to_string))
                 .await?;
             result
@@ -98,14 +98,14 @@ impl Engine {
 }
 
 /// Maintains the error in a route's status.
-struct Report<'a> {
+struct ErrorStatus<'a> {
     metadata: &'a Metadata,
     lease: &'a Metadata,
     route: uuid::Uuid,
     recorded: Option<String>,
 }
 
-impl Report<'_> {
+impl ErrorStatus<'_> {
     async fn set(&mut self, error: Option<String>) -> Result<()> {
         if error != self.recorded && self.lease.may_act() {
             self.metadata
@@ -296,13 +296,13 @@ impl OpenRoute {
                 let due = metadata.due_keys(&self.route, 3 * parallel).await?;
                 self.check_not_restored().await?;
                 // A comparison adds keys only when few wait, so that it delays new writes little.
-                let has_room = due.len() < 3 * parallel;
+                let has_capacity = due.len() < 3 * parallel;
                 for queued in due {
                     if busy.insert(queued.key.clone()) {
                         visits.spawn(Arc::clone(self).visit(queued));
                     }
                 }
-                if is_comparing && has_room {
+                if is_comparing && has_capacity {
                     is_comparing = metadata.queue_compared_keys(self.route.id).await?
                         || self.queue_extra_keys().boxed().await?;
                     continue;

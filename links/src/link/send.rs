@@ -239,7 +239,7 @@ impl Visit<'_> {
             }
         };
         let len = range.end - range.start;
-        let transfer = Arc::new(self.to.remote.line.admit_upload(len).await);
+        let transfer = Arc::new(self.to.remote.limiter.admit_upload(len).await);
         // The connection may keep the body after the request has failed.
         let meter = Arc::downgrade(&transfer);
         let body = self
@@ -248,7 +248,7 @@ impl Visit<'_> {
             .throttle(read().await?)
             .inspect_ok(move |piece| {
                 if let Some(transfer) = meter.upgrade() {
-                    transfer.moved(piece.len());
+                    transfer.record_bytes(piece.len());
                 }
             })
             .map_err(|error| Error::connection(&error))
@@ -256,8 +256,8 @@ impl Visit<'_> {
         let request = request.header("content-md5", STANDARD.encode(md5));
         let result = request.send_body(len, body).await;
         match &result {
-            Ok(_) => transfer.arrived(),
-            Err(error) if error.is_transient() => transfer.failed(error),
+            Ok(_) => transfer.record_success(),
+            Err(error) if error.is_transient() => transfer.record_failure(error),
             Err(_) => {}
         }
         Ok(Self::receipt_of(&result?))

@@ -44,7 +44,7 @@ impl Reconciler<'_> {
     }
 
     async fn find_sent(&self, version: &Version) -> Result<Option<(Receipt, Observed)>> {
-        let Some(sent) = self.sent(version) else {
+        let Some(sent) = self.receipt_for(version) else {
             return Ok(None);
         };
         let found = self.visit.observe(sent.id.as_deref()).await?.object;
@@ -53,11 +53,11 @@ impl Reconciler<'_> {
             .map(|it| (sent.clone(), it)))
     }
 
-    /// Updates those of `wanted` whose receipts are outdated.
+    /// Updates those of `selected_versions` whose receipts are outdated.
     pub(super) async fn update_all(&mut self, wanted: &[&Version]) -> Result<()> {
         let mut is_replaced = false;
         for &version in wanted.iter().rev() {
-            let Some(sent) = self.sent(version).cloned() else {
+            let Some(sent) = self.receipt_for(version).cloned() else {
                 continue;
             };
             // Without version ids, only the newest version can be addressed.

@@ -67,35 +67,38 @@ impl<'a> Visit<'a> {
             return Ok(None);
         }
         let (versions, receipts) = metadata.queued_key_state(route.bucket, self.queued).await?;
-        let mut key = Reconciler {
+        let mut reconciler = Reconciler {
             visit: self,
             versions: &versions,
             receipts,
             report: Report::new(record, self.queued.sends_replicas),
         };
-        if let Some(reason) = key.denial().await? {
+        if let Some(reason) = reconciler.denial().await? {
             return Ok(Some(reason));
         }
         match (route.plan.is_mirror(), &self.to.origin) {
-            (true, _) => key.mirror().boxed().await?,
-            (false, Some(_)) => key.send_replicas().boxed().await?,
-            (false, None) => key.send_in_order().boxed().await?,
+            (true, _) => reconciler.mirror().boxed().await?,
+            (false, Some(_)) => reconciler.send_replicas().boxed().await?,
+            (false, None) => reconciler.send_in_order().boxed().await?,
         }
         if !route.plan.is_mirror()
-            && key.sends_no_current()
-            && !key.report.has_conflict()
-            && (self.queued.is_compared || key.report.has_record())
+            && reconciler.sends_no_current()
+            && !reconciler.report.has_conflict()
+            && (self.queued.is_compared || reconciler.report.has_record())
         {
-            key.check_extra_key().boxed().await?;
+            reconciler.check_extra_key().boxed().await?;
         }
         // Store the report before removing receipts, because those of deleted versions may be the
         // only sign of a difference.
-        let reason = key.report.store(metadata, route.pair(), subject).await?;
+        let reason = reconciler
+            .report
+            .store(metadata, route.pair(), subject)
+            .await?;
         if reason.is_none() {
-            key.skip_accepted().await?;
+            reconciler.skip_accepted().await?;
         }
-        if !key.report.has_conflict() {
-            key.forget_deleted().await?;
+        if !reconciler.report.has_conflict() {
+            reconciler.forget_deleted().await?;
         }
         Ok(reason)
     }
@@ -115,7 +118,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// The versions that the destination should have, the oldest first.
-    pub(super) fn wanted(&self) -> Vec<&'a Version> {
+    pub(super) fn selected_versions(&self) -> Vec<&'a Version> {
         self.versions
             .iter()
             .filter(|it| self.rule_for(it).is_some())
@@ -143,12 +146,12 @@ impl<'a> Reconciler<'a> {
     }
 
     /// The receipt for a version that has arrived.
-    pub(super) fn sent(&self, version: &Version) -> Option<&Receipt> {
+    pub(super) fn receipt_for(&self, version: &Version) -> Option<&Receipt> {
         self.receipts.get(&version.uid).filter(|it| !it.is_skipped)
     }
 
     /// The receipts for versions that no longer exist here.
-    pub(super) fn deleted(&self) -> Vec<(Uuid, Receipt)> {
+    pub(super) fn receipts_of_deleted(&self) -> Vec<(Uuid, Receipt)> {
         let kept: HashSet<_> = self
             .versions
             .iter()
@@ -175,7 +178,11 @@ impl<'a> Reconciler<'a> {
     }
 
     async fn forget_deleted(&mut self) -> Result<()> {
-        let mut changes: Vec<_> = self.deleted().into_iter().map(|it| (it.0, None)).collect();
+        let mut changes: Vec<_> = self
+            .receipts_of_deleted()
+            .into_iter()
+            .map(|it| (it.0, None))
+            .collect();
         changes.extend([(Receipt::READ, None), (Receipt::IN_FLIGHT, None)]);
         self.save(changes).await
     }
@@ -191,7 +198,7 @@ impl<'a> Reconciler<'a> {
             && let Some((_, Some(seen))) = changes.iter().find(|it| it.0 == Receipt::SEEN)
         {
             to.engine
-                .note_mirrored(bucket.id, self.visit.key, seen)
+                .record_mirrored(bucket.id, self.visit.key, seen)
                 .boxed()
                 .await?;
         }
@@ -209,7 +216,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Lets the next visit recognise the version if the response to its upload is lost.
-    pub(super) async fn announce(&mut self, version: &Version) -> Result<()> {
+    pub(super) async fn record_in_flight(&mut self, version: &Version) -> Result<()> {
         let receipt = Receipt {
             etag: version.etag.clone(),
             ..Receipt::default()

@@ -14,20 +14,20 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 /// Smaller transfers never wait.
-const LARGE_FROM: u64 = 1 << 20;
-const FEWEST: u64 = 2;
+const MIN_LARGE_BYTES: u64 = 1 << 20;
+const MIN_TRANSFERS: u64 = 2;
 const SHARE_BYTES_PER_SECOND: u64 = 256 << 10;
 const WINDOW_SECONDS: u64 = 5;
 /// Buffers absorb about this much of an upload at once, which says nothing about the network.
 const BUFFERED_LEN: u64 = 2 << 20;
 /// Stall time after which further transfers may start, because a stalled upload times out only
 /// after minutes.
-const SILENCE_OVERTAKEN_FROM: Duration = Duration::from_secs(10);
-const SILENCE_REPORTED_FROM: Duration = Duration::from_secs(60);
-const FAILURES_REPORTED_FROM: u32 = 3;
+const OVERTAKE_AFTER: Duration = Duration::from_secs(10);
+const REPORT_STALL_AFTER: Duration = Duration::from_secs(60);
+const MIN_REPORTED_FAILURES: u32 = 3;
 const FAILURES_REPORTED_FOR: Duration = Duration::from_secs(600);
 
-pub(crate) struct Line {
+pub(crate) struct TransferLimiter {
     state: Mutex<State>,
     /// Keeps waiting transfers in order.
     queue: tokio::sync::Mutex<()>,
@@ -54,7 +54,7 @@ struct State {
 /// One admitted transfer. Dropping it admits the next.
 pub(crate) struct Transfer {
     /// `None` for a small transfer.
-    line: Option<Arc<Line>>,
+    limiter: Option<Arc<TransferLimiter>>,
     generation: u64,
     began: Instant,
     /// Number of leading bytes that are counted only once the transfer has succeeded.
@@ -62,12 +62,12 @@ pub(crate) struct Transfer {
     moved_len: AtomicU64,
 }
 
-impl Line {
+impl TransferLimiter {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
                 active: 0,
-                limit: FEWEST,
+                limit: MIN_TRANSFERS,
                 overtaken: 0,
                 generation: 0,
                 share: SHARE_BYTES_PER_SECOND,
@@ -92,7 +92,7 @@ impl Line {
 
     async fn admit(self: &Arc<Self>, len: u64, buffered_len: u64) -> Transfer {
         let mut generation = 0;
-        if len >= LARGE_FROM {
+        if len >= MIN_LARGE_BYTES {
             let _first = self.queue.lock().await;
             while !self.state.lock().try_start() {
                 let _either = timeout(Duration::from_secs(1), self.has_capacity.notified()).await;
@@ -101,7 +101,7 @@ impl Line {
         }
         Transfer {
             generation,
-            line: (len >= LARGE_FROM).then(|| Arc::clone(self)),
+            limiter: (len >= MIN_LARGE_BYTES).then(|| Arc::clone(self)),
             began: Instant::now(),
             buffered_len,
             moved_len: AtomicU64::new(0),
@@ -111,11 +111,11 @@ impl Line {
     /// Returns why large transfers make no progress, if they don't.
     pub(super) fn obstacle(&self) -> Option<String> {
         let state = self.state.lock();
-        if state.active > 0 && state.moved_at.elapsed() >= SILENCE_REPORTED_FROM {
+        if state.active > 0 && state.moved_at.elapsed() >= REPORT_STALL_AFTER {
             return Some("large transfers have been silent for over a minute".to_owned());
         }
         let (at, cause) = state.last_failure.as_ref()?;
-        (state.failures >= FAILURES_REPORTED_FROM && at.elapsed() < FAILURES_REPORTED_FOR)
+        (state.failures >= MIN_REPORTED_FAILURES && at.elapsed() < FAILURES_REPORTED_FOR)
             .then(|| format!("large transfers keep failing ({cause})"))
     }
 }
@@ -132,7 +132,7 @@ impl State {
         }
         // Only one generation may be overtaken at a time, because a slow path also looks stalled
         // while its buffers drain.
-        let is_silent = self.moved_at.elapsed() >= SILENCE_OVERTAKEN_FROM;
+        let is_silent = self.moved_at.elapsed() >= OVERTAKE_AFTER;
         if is_silent && self.is_full() && self.overtaken == 0 {
             self.overtaken = self.active;
             self.generation += 1;
@@ -155,35 +155,35 @@ impl State {
         }
         // Only a measurement with few connections shows how fast one can be. More connections give
         // a lower bound.
-        let least = if self.active <= FEWEST {
+        let min_share = if self.active <= MIN_TRANSFERS {
             SHARE_BYTES_PER_SECOND / 8
         } else {
             self.share
         };
-        self.share = (rate / self.active.max(1) / 2).clamp(least, SHARE_BYTES_PER_SECOND);
-        self.limit = FEWEST.max(rate / self.share);
+        self.share = (rate / self.active.max(1) / 2).clamp(min_share, SHARE_BYTES_PER_SECOND);
+        self.limit = MIN_TRANSFERS.max(rate / self.share);
         (self.window_began, self.window_bytes) = (Instant::now(), 0);
     }
 }
 
 impl Transfer {
     fn update(&self, change: impl FnOnce(&mut State)) {
-        if let Some(line) = &self.line {
-            let mut state = line.state.lock();
+        if let Some(limiter) = &self.limiter {
+            let mut state = limiter.state.lock();
             change(&mut state);
             if !state.is_full() {
-                line.has_capacity.notify_one();
+                limiter.has_capacity.notify_one();
             }
         }
     }
 
-    pub(crate) fn moved(&self, len: usize) {
+    pub(crate) fn record_bytes(&self, len: usize) {
         let len = len as u64;
         let total = self.moved_len.fetch_add(len, Ordering::Relaxed) + len;
         self.update(|it| it.measure(len.min(total.saturating_sub(self.buffered_len))));
     }
 
-    pub(crate) fn arrived(&self) {
+    pub(crate) fn record_success(&self) {
         self.update(|it| {
             it.failures = 0;
             // Count only this window's share of the buffered bytes, or the path would look faster
@@ -193,7 +193,7 @@ impl Transfer {
         });
     }
 
-    pub(crate) fn failed(&self, cause: &holdfast_s3_client::Error) {
+    pub(crate) fn record_failure(&self, cause: &holdfast_s3_client::Error) {
         self.update(|it| {
             it.failures = it.failures.saturating_add(1);
             it.last_failure = Some((Instant::now(), cause.to_string()));
@@ -222,20 +222,20 @@ mod tests {
 
     /// Returns the peak concurrency of sixteen uploads. The rates are in bytes per second.
     async fn peak(line_rate: u64, connection_rate: u64) -> u64 {
-        let (line, peak) = (&Line::new(), &AtomicU64::new(0));
+        let (limiter, peak) = (&TransferLimiter::new(), &AtomicU64::new(0));
         let upload = |_| async move {
-            let (transfer, mut sent) = (line.admit_upload(LEN).await, 1 << 20);
-            transfer.moved(1 << 20);
+            let (transfer, mut sent) = (limiter.admit_upload(LEN).await, 1 << 20);
+            transfer.record_bytes(1 << 20);
             while sent < LEN {
                 sleep(Duration::from_millis(50)).await;
-                let active = line.state.lock().active;
+                let active = limiter.state.lock().active;
                 peak.fetch_max(active, Ordering::Relaxed);
                 let len = connection_rate.min(line_rate / active) / 20;
-                transfer.moved(usize::try_from(len).unwrap());
+                transfer.record_bytes(usize::try_from(len).unwrap());
                 sent += len;
-                assert_eq!(line.obstacle(), None);
+                assert_eq!(limiter.obstacle(), None);
             }
-            transfer.arrived();
+            transfer.record_success();
         };
         join_all((0..16).map(upload)).await;
         peak.load(Ordering::Relaxed)
@@ -243,30 +243,33 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrency_follows_the_line() {
-        for (line, connection, expected) in [
+        for (limiter, connection, expected) in [
             (125_000, u64::MAX, 2..=8),
             (1_250_000, u64::MAX, 3..=8),
             (125_000_000, 12_500_000, 16..=16),
             (125_000_000, 150_000, 12..=16),
         ] {
-            let peak = peak(line, connection).await;
-            assert!(expected.contains(&peak), "{line}, {connection}: {peak}");
+            let peak = peak(limiter, connection).await;
+            assert!(expected.contains(&peak), "{limiter}, {connection}: {peak}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn silence_and_repeated_failures_are_reported_until_a_transfer_arrives() {
-        let line = Line::new();
-        let transfer = line.admit_download(LEN).await;
-        sleep(SILENCE_REPORTED_FROM).await;
-        assert!(line.obstacle().unwrap().contains("silent"));
-        transfer.moved(1);
-        for _ in 0..FAILURES_REPORTED_FROM {
-            assert_eq!(line.obstacle(), None);
-            line.admit_upload(LEN).await.failed(&Error::Stalled(30));
+        let limiter = TransferLimiter::new();
+        let transfer = limiter.admit_download(LEN).await;
+        sleep(REPORT_STALL_AFTER).await;
+        assert!(limiter.obstacle().unwrap().contains("silent"));
+        transfer.record_bytes(1);
+        for _ in 0..MIN_REPORTED_FAILURES {
+            assert_eq!(limiter.obstacle(), None);
+            limiter
+                .admit_upload(LEN)
+                .await
+                .record_failure(&Error::Stalled(30));
         }
-        assert!(line.obstacle().unwrap().contains("no response for 30 s"));
-        transfer.arrived();
-        assert_eq!(line.obstacle(), None);
+        assert!(limiter.obstacle().unwrap().contains("no response for 30 s"));
+        transfer.record_success();
+        assert_eq!(limiter.obstacle(), None);
     }
 }

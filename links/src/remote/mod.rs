@@ -33,8 +33,8 @@ pub(crate) use self::description::Description;
 pub use self::error::TransferError;
 pub(crate) use self::error::retrying;
 use self::limitations::Limitations;
-use self::line::Line;
 pub(crate) use self::line::Transfer;
+use self::line::TransferLimiter;
 use self::volume::MinioVolume;
 pub use self::volume::{NO_KMS_KEY, is_volume};
 use crate::Engine;
@@ -58,7 +58,7 @@ pub struct Remote {
     /// One permit for each key that is being transferred.
     pub(crate) slots: Semaphore,
     pub(crate) parallel: usize,
-    pub(crate) line: Arc<Line>,
+    pub(crate) limiter: Arc<TransferLimiter>,
     pub(crate) limitations: Limitations,
     /// Set if the store is the folders of a stopped MinIO.
     pub(crate) volume: Option<MinioVolume>,
@@ -78,16 +78,16 @@ pub(crate) struct Remotes {
     open: Arc<tokio::sync::Mutex<OpenLinks>>,
     own_id: Arc<OnceCell<String>>,
     /// If set, this client gets the requests of all links, and their addresses are ignored.
-    stand_in: Option<Client>,
+    override_client: Option<Client>,
     pub(crate) space: Arc<SpaceLedger>,
 }
 
 impl Remotes {
-    pub(crate) fn new(stand_in: Option<Client>) -> Self {
+    pub(crate) fn new(override_client: Option<Client>) -> Self {
         Self {
             open: Arc::default(),
             own_id: Arc::default(),
-            stand_in,
+            override_client,
             space: Arc::default(),
         }
     }
@@ -137,7 +137,7 @@ impl Remote {
             bandwidth: bytes_per_second
                 .map(|rate| Arc::new(Mutex::new(TokenBucket::empty(rate, BURST, Instant::now())))),
             seen_as_minio: OnceCell::new(),
-            line: Line::new(),
+            limiter: TransferLimiter::new(),
             limitations: Limitations::default(),
             transport: None,
             volume: None,
@@ -152,7 +152,7 @@ impl Remote {
             ),
             None => format!(
                 "no progress: {}. Check the connection, and the timeouts of proxies on the way",
-                self.line.obstacle()?
+                self.limiter.obstacle()?
             ),
         })
     }
@@ -248,7 +248,7 @@ impl Engine {
         let renewed = open
             .get(name)
             .filter(|it| it.0.without_temporary_key() == link.without_temporary_key());
-        let remote = match (renewed, &self.remotes.stand_in) {
+        let remote = match (renewed, &self.remotes.override_client) {
             (Some((_, remote)), _) => {
                 if let Some(transport) = &remote.transport {
                     transport.renew(credentials(settings, &secret));

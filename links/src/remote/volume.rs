@@ -27,7 +27,7 @@ pub const NO_KMS_KEY: &str = "none";
 pub(crate) const UNSUPPORTED: &str = "XHoldfastUnsupported";
 /// The error code for a key whose files are damaged.
 pub(crate) const DAMAGED: &str = "XHoldfastDamaged";
-const ACTIVITY_KEPT_FOR: Duration = Duration::from_millis(500);
+const ACTIVITY_TTL: Duration = Duration::from_millis(500);
 
 /// Whether the address of a link names the folders of a stopped MinIO.
 pub fn is_volume(address: &str) -> bool {
@@ -59,7 +59,7 @@ impl MinioVolume {
     }
 
     /// Runs `call` on a thread that may block.
-    pub(crate) async fn with<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Volume) -> T + Send + 'static,
     ) -> Result<T> {
@@ -70,14 +70,14 @@ impl MinioVolume {
     /// Returns MinIO's activity, cached for up to half a second.
     pub(crate) async fn recent_activity(&self) -> Result<Activity> {
         let (read_at, activity) = self.activity.lock().clone();
-        match read_at.elapsed() < ACTIVITY_KEPT_FOR {
+        match read_at.elapsed() < ACTIVITY_TTL {
             true => Ok(activity),
             false => self.activity().await,
         }
     }
 
     pub(crate) async fn activity(&self) -> Result<Activity> {
-        let activity = self.with(Volume::activity).await?;
+        let activity = self.run_blocking(Volume::activity).await?;
         *self.activity.lock() = (Instant::now(), activity.clone());
         Ok(activity)
     }
@@ -86,7 +86,7 @@ impl MinioVolume {
         let [bucket, prefix, after] = [list.bucket, list.prefix, &from.key].map(str::to_owned);
         let (delimiter, has_versions, limit) =
             (list.delimiter.map(str::to_owned), list.versions, list.limit);
-        let page = self.with(move |volume| {
+        let page = self.run_blocking(move |volume| {
             volume.list(ListQuery {
                 bucket: &bucket,
                 prefix: &prefix,
@@ -110,7 +110,9 @@ impl MinioVolume {
     /// A key's entries in a listing of versions, the newest first.
     pub(crate) async fn summaries(&self, bucket: &str, key: &str) -> Result<Vec<Summary>> {
         let [bucket, key] = [bucket, key].map(str::to_owned);
-        let found = self.with(move |it| it.summaries(&bucket, &key)).await?;
+        let found = self
+            .run_blocking(move |it| it.summaries(&bucket, &key))
+            .await?;
         Ok(found.map_err(failure)?)
     }
 }
@@ -139,7 +141,9 @@ pub(crate) fn listed(newest_first: Vec<Summary>, has_versions: bool) -> Vec<List
 impl Transport for MinioVolume {
     async fn send(&self, request: Request<Body>) -> std::result::Result<Response<Body>, Error> {
         let (head, _) = request.into_parts();
-        let response = self.with(move |volume| respond(volume, &head)).await;
+        let response = self
+            .run_blocking(move |volume| respond(volume, &head))
+            .await;
         let (headers, body) = response.map_err(|error| Error::connection(&error))??;
         let mut response = Response::new(body);
         *response.headers_mut() = headers;

@@ -37,7 +37,7 @@ impl Page {
             token: cursor.token.clone(),
         };
         let page = retrying(TransferError::is_brief, |_| {
-            source.list(source.everything(), &from)
+            source.list(source.list_all_request(), &from)
         })
         .await?;
         let next = page.next.map(|next| PassCursor {

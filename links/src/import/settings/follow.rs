@@ -75,14 +75,14 @@ impl Engine {
         );
         for setting in source.imported_settings() {
             // This record holds the stamp of the MinIO run after which the setting was last merged.
-            let mark = format!("after-return:{}", setting.name);
+            let stamp_key = format!("after-return:{}", setting.name);
             let settled = SeenSetting {
                 there: Some(source.stamp().to_owned()),
                 ..SeenSetting::default()
             };
             let sync = SettingSync {
                 is_after_return: source.returned_ms().is_some()
-                    && seen.get(&mark) != Some(&settled),
+                    && seen.get(&stamp_key) != Some(&settled),
                 engine: self,
                 source,
                 setting,
@@ -91,8 +91,8 @@ impl Engine {
             match retrying(TransferError::is_brief, |_| sync.run()).await? {
                 Merged::Agreed(base) => {
                     if sync.base != Some(&base) || sync.is_after_return {
-                        let mark = sync.is_after_return.then_some((mark, settled));
-                        seen.extend(mark);
+                        let stamp_key = sync.is_after_return.then_some((stamp_key, settled));
+                        seen.extend(stamp_key);
                         seen.insert(setting.name.to_owned(), base);
                         self.metadata
                             .save_import_settings(import.bucket, seen.clone())
@@ -112,7 +112,7 @@ impl Engine {
                                 .save_import_settings(import.bucket, seen.clone())
                                 .await?;
                         }
-                        if self.own_setting(source, setting).await?.is_none() {
+                        if self.local_setting(source, setting).await?.is_none() {
                             reason += ". Meanwhile the bucket has no policy";
                         }
                     }
@@ -125,8 +125,8 @@ impl Engine {
 }
 
 impl SettingSync<'_> {
-    fn meaning(&self, document: Option<&str>) -> Option<String> {
-        self.setting.meaning(self.source, document)
+    fn canonical_form(&self, document: Option<&str>) -> Option<String> {
+        self.setting.canonical_form(self.source, document)
     }
 
     async fn run(&self) -> Result<Merged> {
@@ -156,26 +156,26 @@ impl SettingSync<'_> {
         for note in left_out {
             log_once(format!("bucket {}: {note}", source.name.as_str()));
         }
-        let (there, theirs) = (there.as_deref(), self.meaning(there.as_deref()));
-        let unchanged_there = base.filter(|it| self.meaning(it.there.as_deref()) == theirs);
+        let (there, theirs) = (there.as_deref(), self.canonical_form(there.as_deref()));
+        let unchanged_there = base.filter(|it| self.canonical_form(it.there.as_deref()) == theirs);
         if let Some(base) = unchanged_there.filter(|_| !is_after_return) {
             return Ok(Merged::Agreed(base.clone()));
         }
-        let here = engine.own_setting(source, setting).await?;
-        let ours = self.meaning(here.as_deref());
+        let here = engine.local_setting(source, setting).await?;
+        let ours = self.canonical_form(here.as_deref());
         let mut reason = match base {
-            _ if ours == theirs || setting.is_own_key(here.as_deref()) => {
+            _ if ours == theirs || setting.has_local_kms_key(here.as_deref()) => {
                 return self.agreed(there).await;
             }
             Some(base) if unchanged_there.is_some() => {
-                if self.meaning(base.here.as_deref()) == ours {
+                if self.canonical_form(base.here.as_deref()) == ours {
                     return Ok(Merged::Agreed(base.clone()));
                 }
                 "it was changed here before MinIO ran again".to_owned()
             }
             None if there.is_none() && !setting.is_risky() => return self.agreed(there).await,
             None => "it differs, and either side may have changed it".to_owned(),
-            Some(base) if self.meaning(base.here.as_deref()) != ours => {
+            Some(base) if self.canonical_form(base.here.as_deref()) != ours => {
                 if source
                     .is_older_rewrite(setting, base.there.as_deref())
                     .await?
@@ -188,7 +188,7 @@ impl SettingSync<'_> {
                 if base
                     .earlier
                     .iter()
-                    .any(|it| self.meaning(Some(it)) == theirs) =>
+                    .any(|it| self.canonical_form(Some(it)) == theirs) =>
             {
                 EARLIER_DOCUMENT.to_owned()
             }
@@ -225,9 +225,10 @@ impl SettingSync<'_> {
     /// new base. The policy only grants rights to anonymous callers, and would expose MinIO's new
     /// objects to them too.
     async fn remove_unchanged(&self) -> Result<Option<SeenSetting>> {
-        let here = self.engine.own_setting(self.source, self.setting).await?;
+        let here = self.engine.local_setting(self.source, self.setting).await?;
         let is_unchanged = |base: &&SeenSetting| {
-            here.is_some() && self.meaning(base.here.as_deref()) == self.meaning(here.as_deref())
+            here.is_some()
+                && self.canonical_form(base.here.as_deref()) == self.canonical_form(here.as_deref())
         };
         let Some(base) = self.base.filter(is_unchanged) else {
             return Ok(None);
@@ -261,7 +262,7 @@ impl SettingSync<'_> {
     }
 
     async fn agreed(&self, there: Option<&str>) -> Result<Merged> {
-        let here = self.engine.own_setting(self.source, self.setting).await?;
+        let here = self.engine.local_setting(self.source, self.setting).await?;
         Ok(Merged::Agreed(self.next_base(there, here)))
     }
 

@@ -14,8 +14,8 @@ pub(crate) fn leave_out(
     notes: &mut Vec<String>,
 ) -> Result<Option<String>> {
     match setting {
-        "tagging" => of_bucket(document, notes),
-        "lifecycle" => of_lifecycle(&document, notes),
+        "tagging" => filter_bucket_tags(document, notes),
+        "lifecycle" => filter_lifecycle_rules(&document, notes),
         _ => Ok(Some(document)),
     }
 }
@@ -24,7 +24,7 @@ fn is_refused(tag: &(String, String)) -> bool {
     TagSet::new([tag.clone()], Tagged::Bucket).is_err()
 }
 
-fn of_bucket(document: String, notes: &mut Vec<String>) -> Result<Option<String>> {
+fn filter_bucket_tags(document: String, notes: &mut Vec<String>) -> Result<Option<String>> {
     let tags = xml::tags(&document)?.into_iter();
     let (refused, kept): (Vec<_>, Vec<_>) = tags.partition(is_refused);
     if refused.is_empty() {
@@ -37,7 +37,7 @@ fn of_bucket(document: String, notes: &mut Vec<String>) -> Result<Option<String>
 }
 
 /// The whole rule is left out, because it would delete more objects without its tag.
-fn of_lifecycle(document: &str, notes: &mut Vec<String>) -> Result<Option<String>> {
+fn filter_lifecycle_rules(document: &str, notes: &mut Vec<String>) -> Result<Option<String>> {
     let mut kept = String::new();
     for piece in document.split_inclusive("</Rule>") {
         let (before, rule) = piece.split_at(piece.find("<Rule>").unwrap_or(piece.len()));

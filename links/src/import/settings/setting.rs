@@ -24,7 +24,7 @@ pub(crate) struct Setting {
     /// The name of its S3 subresource.
     pub(crate) name: &'static str,
     /// A string that the document contains if the setting is in use.
-    pub(super) sign: &'static str,
+    pub(super) marker: &'static str,
     get: OperationKind,
     put: OperationKind,
     delete: Option<OperationKind>,
@@ -34,63 +34,63 @@ pub(crate) struct Setting {
 pub(super) const SETTINGS: [Setting; 9] = [
     Setting {
         name: "versioning",
-        sign: "<Status>",
+        marker: "<Status>",
         get: OperationKind::GetBucketVersioning,
         put: OperationKind::PutBucketVersioning,
         delete: None,
     },
     Setting {
         name: "object-lock",
-        sign: ">Enabled</ObjectLockEnabled>",
+        marker: ">Enabled</ObjectLockEnabled>",
         get: OperationKind::GetObjectLockConfiguration,
         put: OperationKind::PutObjectLockConfiguration,
         delete: None,
     },
     Setting {
         name: "encryption",
-        sign: "<Rule>",
+        marker: "<Rule>",
         get: OperationKind::GetBucketEncryption,
         put: OperationKind::PutBucketEncryption,
         delete: Some(OperationKind::DeleteBucketEncryption),
     },
     Setting {
         name: "tagging",
-        sign: "<Tag>",
+        marker: "<Tag>",
         get: OperationKind::GetBucketTagging,
         put: OperationKind::PutBucketTagging,
         delete: Some(OperationKind::DeleteBucketTagging),
     },
     Setting {
         name: "cors",
-        sign: "<CORSRule>",
+        marker: "<CORSRule>",
         get: OperationKind::GetBucketCors,
         put: OperationKind::PutBucketCors,
         delete: Some(OperationKind::DeleteBucketCors),
     },
     Setting {
         name: "lifecycle",
-        sign: "<Rule>",
+        marker: "<Rule>",
         get: OperationKind::GetBucketLifecycleConfiguration,
         put: OperationKind::PutBucketLifecycleConfiguration,
         delete: Some(OperationKind::DeleteBucketLifecycle),
     },
     Setting {
         name: "website",
-        sign: "</WebsiteConfiguration>",
+        marker: "</WebsiteConfiguration>",
         get: OperationKind::GetBucketWebsite,
         put: OperationKind::PutBucketWebsite,
         delete: Some(OperationKind::DeleteBucketWebsite),
     },
     Setting {
         name: "policy",
-        sign: "\"Effect\"",
+        marker: "\"Effect\"",
         get: OperationKind::GetBucketPolicy,
         put: OperationKind::PutBucketPolicy,
         delete: Some(OperationKind::DeleteBucketPolicy),
     },
     Setting {
         name: "publicAccessBlock",
-        sign: "<BlockPublic",
+        marker: "<BlockPublic",
         get: OperationKind::GetPublicAccessBlock,
         put: OperationKind::PutPublicAccessBlock,
         delete: Some(OperationKind::DeletePublicAccessBlock),
@@ -105,7 +105,7 @@ impl Setting {
 
     /// Returns whether `here` sets a default KMS key. That key is kept, because the source's keys
     /// can't be imported.
-    pub(super) fn is_own_key(self, here: Option<&str>) -> bool {
+    pub(super) fn has_local_kms_key(self, here: Option<&str>) -> bool {
         self.name == "encryption" && here.is_some_and(|it| it.contains("aws:kms"))
     }
 
@@ -120,7 +120,7 @@ impl Setting {
 
     /// Returns a canonical form that is equal for equivalent documents, because MinIO reorders tags
     /// and the lists of a policy. The form may differ between releases.
-    pub(super) fn meaning(self, source: &Source, document: Option<&str>) -> Option<String> {
+    pub(super) fn canonical_form(self, source: &Source, document: Option<&str>) -> Option<String> {
         let document = document?;
         Some(
             match (serde_json::from_str(document), self.parse(source, document)) {
@@ -178,7 +178,7 @@ impl Engine {
         Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
     }
 
-    pub(super) async fn own_setting(
+    pub(super) async fn local_setting(
         &self,
         source: &Source,
         setting: Setting,
@@ -188,7 +188,7 @@ impl Engine {
             .await
         {
             Err(TransferError::Local(error)) if error.status() == 404 => Ok(None),
-            document => Ok(Some(document?).filter(|it| it.contains(setting.sign))),
+            document => Ok(Some(document?).filter(|it| it.contains(setting.marker))),
         }
     }
 

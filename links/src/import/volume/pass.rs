@@ -18,7 +18,7 @@ use holdfast_minio::Summary;
 use holdfast_workers::healing::verify::first_damage;
 
 use super::release::require_stopped;
-use super::space::{Claim, MEASUREMENT_LAG, Space, needed_bytes};
+use super::space::{MEASUREMENT_LAG, Reservation, Space, needed_bytes};
 use crate::Engine;
 use crate::import::choices::Outcome;
 use crate::import::source::Source;
@@ -43,7 +43,7 @@ pub(crate) struct VolumePass {
 }
 
 pub(crate) enum Admission {
-    Granted(Option<Claim>),
+    Granted(Option<Reservation>),
     Skipped(Outcome),
 }
 
@@ -72,7 +72,7 @@ impl VolumePass {
         );
         if !releases && !facts.has_fit && job.pass.saved.unfit_bytes == 0 {
             facts.has_fit = space
-                .promise(needed_bytes(job.total_versions, job.total_bytes))
+                .reserve_bucket(needed_bytes(job.total_versions, job.total_bytes))
                 .await;
         }
         if job.pass.is_second_round {
@@ -108,17 +108,17 @@ impl VolumePass {
             return Ok(Admission::Granted(None));
         }
         if self.copies
-            && let Some(claim) = self.space.claim(bytes).await
+            && let Some(reservation) = self.space.reserve_key(bytes).await
         {
-            return Ok(Admission::Granted(Some(claim)));
+            return Ok(Admission::Granted(Some(reservation)));
         }
         let [bucket, key] = [&source.remote_name, key].map(str::to_owned);
-        let obstacle = self
-            .volume
-            .with(move |volume| match volume.versions(&bucket, &key) {
-                Ok(versions) => versions.into_iter().find_map(|it| it.obstacle),
-                Err(error) => Some(error.to_string()),
-            });
+        let obstacle =
+            self.volume
+                .run_blocking(move |volume| match volume.versions(&bucket, &key) {
+                    Ok(versions) => versions.into_iter().find_map(|it| it.obstacle),
+                    Err(error) => Some(error.to_string()),
+                });
         Ok(Admission::Skipped(match obstacle.await? {
             Some(reason) => sync.leave_out(&TransferError::Refused(reason)).await?,
             None => Outcome {
@@ -181,7 +181,7 @@ impl VolumePass {
         let [bucket, key] = [&source.remote_name, sync.key].map(str::to_owned);
         match self
             .volume
-            .with(move |it| it.remove_key(&bucket, &key, &verified))
+            .run_blocking(move |it| it.remove_key(&bucket, &key, &verified))
             .await?
         {
             Err(holdfast_minio::Error::Object(reason)) => Ok(problem(reason)),
@@ -220,7 +220,7 @@ impl Engine {
             bytes,
             objects: None,
         };
-        let taken = seen
+        let imported_bytes = seen
             .get(QUOTA)
             .and_then(|it| it.here.as_ref()?.parse().ok());
         let current = self.metadata.bucket(&import.name).await?.quota;
@@ -228,11 +228,11 @@ impl Engine {
         let bytes = match is_copying {
             true => None,
             false => volume
-                .with(move |it| it.bucket(&name))
+                .run_blocking(move |it| it.bucket(&name))
                 .await??
                 .quota_bytes(),
         };
-        if current == of_bytes(bytes) || !current.is_none() && current != of_bytes(taken) {
+        if current == of_bytes(bytes) || !current.is_none() && current != of_bytes(imported_bytes) {
             return Ok(());
         }
         if let Some(bytes) = bytes {

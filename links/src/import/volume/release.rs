@@ -172,7 +172,7 @@ impl Engine {
         Ok(Takeover {
             link,
             activity: volume.activity().await?,
-            buckets: volume.with(Volume::buckets).await??,
+            buckets: volume.run_blocking(Volume::buckets).await??,
             volume,
             imports,
         })
@@ -287,7 +287,10 @@ impl Engine {
 
     /// Returns the obstacles that concern the whole volume.
     async fn obstacles(&self, takeover: &Takeover<'_>) -> Result<Vec<String>> {
-        let removable = takeover.volume.with(Volume::check_removable).await?;
+        let removable = takeover
+            .volume
+            .run_blocking(Volume::check_removable)
+            .await?;
         let mut obstacles = Vec::new();
         for check in [
             self.require_all_drives().await,
@@ -361,9 +364,9 @@ impl Engine {
                 let line = |it| format!("bucket {}: the setting {it} was skipped", import.name);
                 lines.extend(skipped.map(line));
             }
-            lines.extend(self.given_up(import).await?);
+            lines.extend(self.accepted_differences(import).await?);
         }
-        for name in takeover.volume.with(buckets_with_keys).await?? {
+        for name in takeover.volume.run_blocking(buckets_with_keys).await?? {
             if takeover.imports.iter().all(|it| it.source_bucket() != name) {
                 lines.push(format!("bucket {name} has objects and no import"));
             }
@@ -372,7 +375,7 @@ impl Engine {
     }
 
     /// The differences that an operator has accepted.
-    async fn given_up(&self, import: &Import) -> Result<Vec<String>> {
+    async fn accepted_differences(&self, import: &Import) -> Result<Vec<String>> {
         let (name, pair) = (&import.name, Pair::import(import.bucket));
         let (mut lines, mut count, mut after) = (Vec::new(), 0, None);
         loop {
@@ -408,7 +411,9 @@ impl Engine {
     pub async fn volume_leftovers(&self, link: &str) -> Result<Leftovers> {
         let is_own = |name: &str| name.starts_with("_holdfast") || name.starts_with(".holdfast");
         let volume = self.volume_at(link).await?;
-        Ok(volume.with(move |it| it.leftovers(is_own)).await??)
+        Ok(volume
+            .run_blocking(move |it| it.leftovers(is_own))
+            .await??)
     }
 
     /// Retires a link's volume and removes the link, unless buckets are still in use.
@@ -421,9 +426,12 @@ impl Engine {
             left_out: self.left_out(&takeover).await?,
             ..VolumeEnd::default()
         };
-        (end.kept_buckets, end.buckets_in_use) =
-            (takeover.volume.with(buckets_with_keys).await??.into_iter())
-                .partition(|name| finished.iter().any(|it| it.source_bucket() == name));
+        (end.kept_buckets, end.buckets_in_use) = (takeover
+            .volume
+            .run_blocking(buckets_with_keys)
+            .await??
+            .into_iter())
+        .partition(|name| finished.iter().any(|it| it.source_bucket() == name));
         end.buckets_in_use
             .extend(open.iter().map(|it| it.source_bucket().to_owned()));
         end.buckets_in_use.sort();
@@ -434,7 +442,7 @@ impl Engine {
                 return Err(TransferError::Refused(obstacles.join("; ")));
             }
             self.metadata.remove_link(link).await?;
-            end.renamed = takeover.volume.with(Volume::retire).await??;
+            end.renamed = takeover.volume.run_blocking(Volume::retire).await??;
         }
         Ok(end)
     }

@@ -90,7 +90,7 @@ fn raw_bytes(layout: Layout, bytes: u64) -> u64 {
 }
 
 /// The layout of a version's blobs, and the raw space of its copy.
-fn stored(policy: &Policy, region: &Region, version: &Version) -> (Layout, u64) {
+fn layout_and_raw_size(policy: &Policy, region: &Region, version: &Version) -> (Layout, u64) {
     let parts = u64::from(version.parts.unwrap_or(1));
     let len = version.size.div_ceil(parts);
     let layout = policy.scheme_in(region, len).layout;
@@ -120,13 +120,13 @@ impl Engine {
         let (source, policy) = (self.source_of(import).await?, self.policy_of(import).await?);
         let volume = (source.remote.volume.as_ref()).ok_or(TransferError::Changed)?;
         let (region, drives) = (self.metadata.region(), self.gateway.blobs().drives());
-        let disks = volume.with(move |it| SharedDisks::find(it.folders(), &drives));
+        let disks = volume.run_blocking(move |it| SharedDisks::find(it.folders(), &drives));
         let (disks, main) = (disks.await?, policy.schemes_in(region)[0].layout);
         let (mut survey, mut next) = (BucketSurvey::default(), Some(PassCursor::default()));
         while let Some(cursor) = next {
             let mut page = Page::join(&source, &self.metadata, &cursor).await?;
             survey.has_unchecked_change |= page.keys.iter().any(|(key, (_, state))| {
-                source.has_unsettled_change(state) && !page.records.contains_key(key)
+                source.has_unresolved_change(state) && !page.records.contains_key(key)
             });
             let is_listed_again = page.is_listed_again;
             (page.keys).retain(|_, (listed, _)| !listed.is_empty() && !is_listed_again);
@@ -134,7 +134,7 @@ impl Engine {
                 source.remote_name.clone(),
                 Vec::from_iter(page.keys.keys().cloned()),
             );
-            let footprints = volume.with(move |volume: &Volume| {
+            let footprints = volume.run_blocking(move |volume: &Volume| {
                 let each = keys.iter().map(|key| volume.footprint(&bucket, key));
                 each.collect::<std::result::Result<Vec<_>, _>>()
             });
@@ -147,7 +147,7 @@ impl Engine {
                 let policy = policy.clone().for_key(key.as_bytes());
                 let missing = missing_versions(listed, state);
                 let planned = missing.iter().filter(|it| it.size > 0);
-                let planned = planned.map(|it| stored(&policy, region, it).0.m());
+                let planned = planned.map(|it| layout_and_raw_size(&policy, region, it).0.m());
                 let parity = planned.chain(self.stored_parity(state).await?).min();
                 if let Some((here, there)) = parity.zip(footprint.parity)
                     && usize::from(here) < there
@@ -162,10 +162,10 @@ impl Engine {
                 };
                 let copy = missing
                     .into_iter()
-                    .map(|it| stored(&policy, region, it).1)
+                    .map(|it| layout_and_raw_size(&policy, region, it).1)
                     .sum();
-                let claim = raw_bytes(main, missing_bytes(listed, state));
-                add_key(space, copy, claim, freed);
+                let reserved = raw_bytes(main, missing_bytes(listed, state));
+                add_key(space, copy, reserved, freed);
             }
             next = page.next;
         }
@@ -173,7 +173,7 @@ impl Engine {
     }
 
     /// Records how much more raw space is needed to copy the keys that a pass has skipped.
-    pub(crate) async fn note_missing_space(
+    pub(crate) async fn record_missing_space(
         &self,
         import: &mut Import,
         space: &Space,
@@ -193,7 +193,7 @@ impl Engine {
     }
 
     /// Records the bucket's share of a release for the status, if some bucket of its volume does not fit.
-    pub(crate) async fn note_release_space(&self, import: &mut Import) -> Result<()> {
+    pub(crate) async fn record_release_space(&self, import: &mut Import) -> Result<()> {
         if import.job.source.volume.is_none() {
             return Ok(());
         }
@@ -245,7 +245,7 @@ impl Engine {
     }
 }
 
-fn add_key(space: &mut ReleaseSpace, copy: u64, claim: u64, freed: u64) {
+fn add_key(space: &mut ReleaseSpace, copy: u64, reserved: u64, freed: u64) {
     if copy == 0 {
         space.spare_bytes += freed;
         return;
@@ -253,7 +253,7 @@ fn add_key(space: &mut ReleaseSpace, copy: u64, claim: u64, freed: u64) {
     let growth = copy.saturating_sub(freed);
     space.copy_bytes += copy;
     space.growth_bytes += growth;
-    space.largest_bytes = space.largest_bytes.max(claim.saturating_sub(growth));
+    space.largest_bytes = space.largest_bytes.max(reserved.saturating_sub(growth));
 }
 
 fn add_bucket(total: &mut ReleaseSpace, bucket: &ReleaseSpace) {

@@ -23,7 +23,7 @@ use serde_json::json;
 use super::space::{Space, needed_bytes};
 use crate::Engine;
 use crate::import::choices::{Outcome, digest};
-use crate::import::copy::Placement;
+use crate::import::copy::CopyMode;
 use crate::import::labels;
 use crate::import::read_through::unless_ended;
 use crate::import::source::Source;
@@ -38,7 +38,7 @@ pub(crate) enum AfterReturn {
     /// Compare the key as usual.
     Unaffected,
     /// Compare the key as usual, but its record has been cleared and its state may have changed.
-    Settled,
+    Resolved,
     /// Copy the missing versions, and keep MinIO's files.
     KeptBoth,
     /// Skip the key, because the conflict is unresolved.
@@ -72,7 +72,7 @@ impl Source {
     }
 
     /// Returns whether the key has an unresolved change from before MinIO's last run.
-    pub(super) fn has_unsettled_change(&self, state: &KeyState) -> bool {
+    pub(super) fn has_unresolved_change(&self, state: &KeyState) -> bool {
         let Some(returned_ms) = self.returned_ms().filter(|_| !state.is_detached()) else {
             return false;
         };
@@ -96,7 +96,7 @@ impl Engine {
             Err(error) => return Err(error),
         };
         let state = self.key_state(bucket, key).await?;
-        if state.seen.contains_key(MARK) || !source.has_unsettled_change(&state) {
+        if state.seen.contains_key(MARK) || !source.has_unresolved_change(&state) {
             return Ok(());
         }
         let sync = KeySync {
@@ -115,7 +115,7 @@ impl Engine {
 
 impl KeySync<'_> {
     /// Records the key's conflict, or carries out the choice. `space` is set in a pass that copies.
-    pub(crate) async fn settle_return(
+    pub(crate) async fn resolve_return(
         &self,
         known: Option<&KeyState>,
         record: Option<&DifferenceRecord>,
@@ -123,19 +123,19 @@ impl KeySync<'_> {
     ) -> Result<AfterReturn> {
         let source = self.source;
         let record = record.filter(|it| it.difference.fingerprint.starts_with(MARK));
-        let may_be_unsettled = source.returned_ms().is_some()
-            && known.is_none_or(|it| source.has_unsettled_change(it));
-        if record.is_none() && !may_be_unsettled {
+        let may_be_unresolved = source.returned_ms().is_some()
+            && known.is_none_or(|it| source.has_unresolved_change(it));
+        if record.is_none() && !may_be_unresolved {
             return Ok(AfterReturn::Unaffected);
         }
-        let attempt = |_| self.try_settle_return(record, space).boxed();
+        let attempt = |_| self.try_resolve_return(record, space).boxed();
         match retrying(TransferError::is_brief, attempt).await {
-            Err(error) => Ok(open(error.to_string())),
-            settled => settled,
+            Err(error) => Ok(unresolved(error.to_string())),
+            resolved => resolved,
         }
     }
 
-    async fn try_settle_return(
+    async fn try_resolve_return(
         &self,
         record: Option<&DifferenceRecord>,
         space: Option<&Space>,
@@ -143,7 +143,7 @@ impl KeySync<'_> {
         let (metadata, pair) = (&self.engine.metadata, Pair::import(self.source.bucket));
         let state = self.engine.key_state(pair.bucket, self.key).await?;
         let mut has_record = record.is_some();
-        if self.source.has_unsettled_change(&state) {
+        if self.source.has_unresolved_change(&state) {
             if let Some(dispute) = self.dispute(&state).await? {
                 self.mark("", Sighting::First).await?;
                 let difference = dispute.difference(self.key, record);
@@ -152,11 +152,11 @@ impl KeySync<'_> {
                     (Some(Choice::Both), _) => return Ok(AfterReturn::KeptBoth),
                     (Some(Choice::Here), _) => {}
                     (Some(Choice::There), Some(space)) => {
-                        self.take_minios(&dispute, space).boxed().await?
+                        self.restore_minio_state(&dispute, space).boxed().await?
                     }
-                    _ => return Ok(open(reason)),
+                    _ => return Ok(unresolved(reason)),
                 }
-                self.note_theirs(&dispute).await?;
+                self.record_minio_versions(&dispute).await?;
                 has_record = true;
             }
             self.mark(self.source.stamp(), Sighting::Latest).await?;
@@ -166,7 +166,7 @@ impl KeySync<'_> {
         }
         let subject = Subject::Key(self.key.to_owned());
         metadata.clear_difference(pair, subject).await?;
-        Ok(AfterReturn::Settled)
+        Ok(AfterReturn::Resolved)
     }
 
     /// After [`AfterReturn::KeptBoth`]. The versions that can't be copied stay in MinIO's files, like the others.
@@ -185,13 +185,16 @@ impl KeySync<'_> {
     }
 
     async fn mark(&self, stamp: &str, sighting: Sighting) -> Result<()> {
-        let place = Version::at_source(self.source.bucket, self.key, VersionId(MARK.to_owned()));
+        let mark_version =
+            Version::at_source(self.source.bucket, self.key, VersionId(MARK.to_owned()));
         let seen = Seen {
             etag: stamp.to_owned(),
             ..Seen::default()
         };
         let metadata = &self.engine.metadata;
-        Ok(metadata.record_import_seen(&place, seen, sighting).await?)
+        Ok(metadata
+            .record_import_seen(&mark_version, seen, sighting)
+            .await?)
     }
 
     /// Compares the key with MinIO's. Returns `None` if the local changes hide nothing of MinIO's,
@@ -251,7 +254,7 @@ impl KeySync<'_> {
         let Some(theirs) = theirs.filter(|it| is_upload && !it.is_delete_marker) else {
             return Ok(false);
         };
-        let (description, _) = self.source.open(Method::HEAD, theirs).await?;
+        let (description, _) = self.source.unresolved(Method::HEAD, theirs).await?;
         let (ours, lock) = (self.engine.labels_of(own).await?, description.lock);
         let now_ms = self.engine.metadata.now_ms();
         let retention = lock.retention.filter(|it| it.until_ms > now_ms);
@@ -267,7 +270,7 @@ impl KeySync<'_> {
         if own.is_delete_marker {
             return Ok(None);
         }
-        let (description, _) = self.source.open(Method::HEAD, own).await?;
+        let (description, _) = self.source.unresolved(Method::HEAD, own).await?;
         let theirs = Seen {
             etag: own.etag.clone(),
             tags: description.stored().tags,
@@ -280,7 +283,7 @@ impl KeySync<'_> {
 
     /// Replaces the local state with MinIO's. The ordinary comparison that follows restores deleted
     /// versions.
-    async fn take_minios(&self, dispute: &Dispute, space: &Space) -> Result<()> {
+    async fn restore_minio_state(&self, dispute: &Dispute, space: &Space) -> Result<()> {
         let (engine, refused) = (self.engine, |it: &str| {
             TransferError::Refused(it.to_owned())
         });
@@ -295,8 +298,8 @@ impl KeySync<'_> {
                 ..Version::at_source(self.source.bucket, self.key, VersionId("null".to_owned()))
             };
             let theirs = dispute.theirs.first().unwrap_or(&absent);
-            let claim = space.claim(needed_bytes(1, theirs.size)).await;
-            let _claim = claim.ok_or_else(|| {
+            let reservation = space.reserve_key(needed_bytes(1, theirs.size)).await;
+            let _reservation = reservation.ok_or_else(|| {
                 refused(
                     "MinIO's object does not fit beside the one here: add space, and sync again",
                 )
@@ -305,7 +308,7 @@ impl KeySync<'_> {
             let condition = current.map_or(WriteCondition::IfAbsent, |it| {
                 WriteCondition::IfETag(ETag::from_text(&it.etag))
             });
-            let copy = engine.copy_version(self.source, theirs, Placement::OnTop(condition));
+            let copy = engine.copy_version(self.source, theirs, CopyMode::OnTop(condition));
             copy.await?;
         }
         for version in &dispute.removed {
@@ -320,7 +323,7 @@ impl KeySync<'_> {
 
     /// Records MinIO's versions as seen, so that the ordinary comparison does not report the same
     /// conflict again.
-    async fn note_theirs(&self, dispute: &Dispute) -> Result<()> {
+    async fn record_minio_versions(&self, dispute: &Dispute) -> Result<()> {
         let hidden = dispute.theirs.iter().filter(|it| {
             (it.is_current || it.version_id.is_null()) && !dispute.copied.contains(&it.version_id)
         });
@@ -334,7 +337,7 @@ impl KeySync<'_> {
     }
 }
 
-fn open(reason: String) -> AfterReturn {
+fn unresolved(reason: String) -> AfterReturn {
     AfterReturn::Open(Outcome {
         problem: Some(reason),
         ..Outcome::default()

@@ -17,7 +17,7 @@ use crate::Engine;
 
 /// The drives measure their free space every second.
 pub(super) const MEASUREMENT_LAG: Duration = Duration::from_secs(2);
-const ROOM_KEPT_FOR: Duration = Duration::from_millis(250);
+const MEASUREMENT_TTL: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// A tenth of the capacity stays free for clients, up to this limit.
 const MAX_HEADROOM: u64 = 20 << 30;
@@ -38,13 +38,13 @@ pub type RoomGauge = Box<dyn Fn(String) -> BoxFuture<'static, Option<Room>> + Se
 #[derive(Default)]
 pub(crate) struct SpaceLedger {
     gauge: OnceLock<RoomGauge>,
-    claims: Mutex<Claims>,
+    reserved: Mutex<Reserved>,
 }
 
 #[derive(Default)]
-struct Claims {
+struct Reserved {
     /// Bytes reserved for the keys of admitted buckets whose copy has not begun.
-    promised: u64,
+    for_buckets: u64,
     in_flight: u64,
     /// Bytes of finished copies that a measurement may not include yet, by the period in which they
     /// ended.
@@ -52,7 +52,7 @@ struct Claims {
     period_began: Option<Instant>,
 }
 
-impl Claims {
+impl Reserved {
     fn unmeasured(&mut self) -> u64 {
         let age = self.period_began.map_or(Duration::MAX, |it| it.elapsed());
         if age >= MEASUREMENT_LAG {
@@ -93,11 +93,11 @@ pub(crate) struct Space {
     /// A release frees space as it goes, so it may use half of the headroom and waits for other keys.
     is_release: bool,
     room: tokio::sync::Mutex<Option<(Instant, Room)>>,
-    promised: Mutex<u64>,
+    for_buckets: Mutex<u64>,
 }
 
 /// Space for a key that is being copied.
-pub(crate) struct Claim(Arc<SpaceLedger>, u64);
+pub(crate) struct Reservation(Arc<SpaceLedger>, u64);
 
 impl Space {
     pub(crate) fn new(engine: &Engine, policy: String, is_release: bool) -> Self {
@@ -106,14 +106,14 @@ impl Space {
             policy,
             is_release,
             room: tokio::sync::Mutex::default(),
-            promised: Mutex::default(),
+            for_buckets: Mutex::default(),
         }
     }
 
     pub(super) async fn room(&self) -> Room {
         let mut cached = self.room.lock().await;
         loop {
-            if let Some((_, room)) = cached.filter(|it| it.0.elapsed() < ROOM_KEPT_FOR) {
+            if let Some((_, room)) = cached.filter(|it| it.0.elapsed() < MEASUREMENT_TTL) {
                 return room;
             }
             if let Some(gauge) = self.ledger.gauge.get()
@@ -121,7 +121,7 @@ impl Space {
             {
                 return cached.insert((Instant::now(), room)).1;
             }
-            tokio::time::sleep(ROOM_KEPT_FOR).await;
+            tokio::time::sleep(MEASUREMENT_TTL).await;
         }
     }
 
@@ -138,38 +138,39 @@ impl Space {
 
     /// How much more space a copy of `bytes` needs, beside the other buckets that are being copied.
     pub(super) async fn missing_for(&self, bytes: u64) -> u64 {
-        let (room, own) = (self.room().await, *self.promised.lock());
-        let others = self.ledger.claims.lock().promised - own;
+        let (room, own) = (self.room().await, *self.for_buckets.lock());
+        let others = self.ledger.reserved.lock().for_buckets - own;
         self.shortfall(room, bytes.saturating_add(others))
     }
 
     /// Reserves space for a whole bucket. Returns whether it fits.
-    pub(super) async fn promise(&self, bytes: u64) -> bool {
+    pub(super) async fn reserve_bucket(&self, bytes: u64) -> bool {
         let room = self.room().await;
-        let mut claims = self.ledger.claims.lock();
-        let taken = claims.promised + claims.unmeasured();
+        let mut reserved = self.ledger.reserved.lock();
+        let taken = reserved.for_buckets + reserved.unmeasured();
         let fits = bytes == 0 || self.shortfall(room, bytes.saturating_add(taken)) == 0;
         if fits {
-            claims.promised += bytes;
-            *self.promised.lock() += bytes;
+            reserved.for_buckets += bytes;
+            *self.for_buckets.lock() += bytes;
         }
         fits
     }
 
     /// Reserves space for one key. Returns `None` if it does not fit, even after the other copies
     /// have ended and been measured.
-    pub(crate) async fn claim(&self, bytes: u64) -> Option<Claim> {
+    pub(crate) async fn reserve_key(&self, bytes: u64) -> Option<Reservation> {
         loop {
             let room = self.room().await;
             {
-                let mut claims = self.ledger.claims.lock();
-                let unmeasured = claims.unmeasured();
+                let mut reserved = self.ledger.reserved.lock();
+                let unmeasured = reserved.unmeasured();
                 if self.shortfall(room, bytes.saturating_add(unmeasured)) == 0 {
-                    let mut promised = self.promised.lock();
-                    let used = bytes.min(*promised);
-                    (*promised, claims.promised) = (*promised - used, claims.promised - used);
-                    claims.in_flight += bytes;
-                    return Some(Claim(Arc::clone(&self.ledger), bytes));
+                    let mut for_buckets = self.for_buckets.lock();
+                    let used = bytes.min(*for_buckets);
+                    (*for_buckets, reserved.for_buckets) =
+                        (*for_buckets - used, reserved.for_buckets - used);
+                    reserved.in_flight += bytes;
+                    return Some(Reservation(Arc::clone(&self.ledger), bytes));
                 }
                 if unmeasured == 0 || !self.is_release && self.shortfall(room, bytes) > 0 {
                     return None;
@@ -184,11 +185,11 @@ impl SpaceLedger {
     /// Reserves space for a copy that a client's request needs. It may use the headroom, but leaves
     /// as much free as it takes. The error is the number of missing bytes. A cluster's gateway
     /// can't measure free space, and gets `None`.
-    pub(crate) async fn claim_for_client(
+    pub(crate) async fn reserve_for_client(
         self: &Arc<Self>,
         policy: &str,
         bytes: u64,
-    ) -> Result<Option<Claim>, u64> {
+    ) -> Result<Option<Reservation>, u64> {
         let Some(gauge) = self.gauge.get().filter(|_| bytes > 0) else {
             return Ok(None);
         };
@@ -199,28 +200,28 @@ impl SpaceLedger {
                 if needed > room.free_bytes {
                     return Err(needed - room.free_bytes);
                 }
-                let mut claims = self.claims.lock();
-                if claims.unmeasured() <= room.free_bytes - needed {
-                    claims.in_flight += bytes;
-                    return Ok(Some(Claim(Arc::clone(self), bytes)));
+                let mut reserved = self.reserved.lock();
+                if reserved.unmeasured() <= room.free_bytes - needed {
+                    reserved.in_flight += bytes;
+                    return Ok(Some(Reservation(Arc::clone(self), bytes)));
                 }
             }
-            tokio::time::sleep(ROOM_KEPT_FOR).await;
+            tokio::time::sleep(MEASUREMENT_TTL).await;
         }
     }
 }
 
 impl Drop for Space {
     fn drop(&mut self) {
-        self.ledger.claims.lock().promised -= *self.promised.get_mut();
+        self.ledger.reserved.lock().for_buckets -= *self.for_buckets.get_mut();
     }
 }
 
-impl Drop for Claim {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut claims = self.0.claims.lock();
-        claims.unmeasured();
-        claims.in_flight -= self.1;
-        claims.recent[0] += self.1;
+        let mut reserved = self.0.reserved.lock();
+        reserved.unmeasured();
+        reserved.in_flight -= self.1;
+        reserved.recent[0] += self.1;
     }
 }
