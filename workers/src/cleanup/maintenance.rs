@@ -13,8 +13,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
+use holdfast_model::timestamp::Timestamp;
 use holdfast_types::BlobId;
-use time::OffsetDateTime;
 
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -92,12 +92,12 @@ impl MetadataMaintenance {
 /// Describes the build's progress as a date. Blobs are indexed in the order of their ids, which is
 /// the order of their creation.
 fn describe_index_build(up_to: BlobId) -> String {
-    let nanos = i128::from(up_to.made_ms().unwrap_or(0)) * 1_000_000;
-    match OffsetDateTime::from_unix_timestamp_nanos(nanos) {
-        Ok(time) if nanos > 0 => format!(
-            "building the index: done for data written up to {}",
-            time.date()
-        ),
+    match up_to.made_ms() {
+        Some(ms @ 1..) => {
+            let time = Timestamp::from_ms(ms).iso8601();
+            let date = &time[.."YYYY-MM-DD".len()];
+            format!("building the index: done for data written up to {date}")
+        }
         _ => "building the index".to_owned(),
     }
 }

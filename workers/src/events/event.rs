@@ -6,11 +6,9 @@
 
 use holdfast_metadata::events::{NotificationRule, Notifications, TestMessage, decode_filter};
 use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind};
+use holdfast_model::timestamp::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::BorrowedFormatItem;
-use time::macros::format_description;
 
 use super::EventFacts;
 
@@ -81,7 +79,7 @@ pub(super) fn body(
             "eventVersion": version(change.event),
             "eventSource": "aws:s3",
             "awsRegion": facts.region.as_str(),
-            "eventTime": time_text(change.at_ms),
+            "eventTime": Timestamp::from_ms(change.at_ms).iso8601_exact(),
             "eventName": name.strip_prefix("s3:").unwrap_or(name),
             "userIdentity": { "principalId": principal },
             "requestParameters": { "sourceIPAddress": source_address },
@@ -157,7 +155,7 @@ pub(super) fn test_body(message: &TestMessage) -> String {
     json!({
         "Service": "Amazon S3",
         "Event": "s3:TestEvent",
-        "Time": time_text(message.at_ms),
+        "Time": Timestamp::from_ms(message.at_ms).iso8601_exact(),
         "Bucket": message.bucket_name,
         "RequestId": message.request_id,
         "HostId": "holdfast",
@@ -171,17 +169,6 @@ fn key_text(key: &[u8]) -> String {
         .to_string()
         .replace("%20", "+")
 }
-
-fn time_text(ms: u64) -> String {
-    let nanos = i128::from(ms) * 1_000_000;
-    OffsetDateTime::from_unix_timestamp_nanos(nanos)
-        .ok()
-        .and_then(|time| time.format(TIME).ok())
-        .unwrap_or_default()
-}
-
-const TIME: &[BorrowedFormatItem<'static>] =
-    format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 
 const KEY_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
