@@ -3,8 +3,8 @@
 //!
 //! Only the files of *accepted* versions, which enough drives have to be readable, are ever
 //! deleted. *Remnants* (versions on too few drives), loose files and open uploads stay. Once all
-//! buckets are moved, the volume is *retired*: MinIO's own folder is renamed, so that MinIO can't
-//! start on it again.
+//! buckets are moved, the volume is *retired*: MinIO's own folder is renamed, so that the drives no
+//! longer count as MinIO's.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 //!
 //! The *volume* is the set of drive folders of a stopped MinIO. A *release* deletes MinIO's files
 //! once they are imported, so it can't be undone, and any *obstacle* keeps it from starting.
-//! *Retiring* renames MinIO's own folder, so that MinIO can't start on the volume again. A *link*
+//! *Retiring* renames MinIO's own folder, so that the drives no longer count as MinIO's. A *link*
 //! is the stored address of an import's source. A *takeover* is `holdfast server` running on
 //! MinIO's own drives.
 
