@@ -42,7 +42,7 @@ use crate::server::EPOCH;
 
 /// A node gave no response, or an unusable one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("node {node} at {address} {why}")]
+#[error("node {node} at {address} {reason}")]
 pub struct Unreached {
     node: String,
     address: String,
