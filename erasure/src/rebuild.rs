@@ -193,8 +193,8 @@ impl Blobs {
             },
             ended => ended,
         };
-        if let State::Failed(why) = state {
-            return Rebuilt::Failed(why);
+        if let State::Failed(reason) = state {
+            return Rebuilt::Failed(reason);
         }
         let header = location.header(target.index);
         match with_timeout(self.store().stat(drive, &header.id)).await {

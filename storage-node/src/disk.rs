@@ -46,7 +46,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn attach(&self) -> io::Result<Arc<dyn Volume>>;
 
     /// Returns a human-readable description of the location.
-    fn place(&self) -> String;
+    fn location(&self) -> String;
 }
 
 /// The open directory of a drive.

@@ -64,7 +64,7 @@ pub(crate) struct DriveFileStore {
 /// The files in one folder of a drive that is not open.
 pub struct ReadOnlyFileStore {
     identity: DriveIdentity,
-    place: String,
+    location: String,
     volume: Arc<dyn Volume>,
     folder: FileStoreFolder,
 }
@@ -128,13 +128,15 @@ impl FileStore for DriveFileStore {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let file_store = Self::new(Arc::clone(&self.drive), self.folder);
-        with_timeout(&self.drive.place(), move || file_store.list_without_limit())
+        with_timeout(&self.drive.location(), move || {
+            file_store.list_without_limit()
+        })
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
-        let (drive, place) = (Arc::clone(&self.drive), self.drive.place());
-        let file = with_timeout(&place, move || {
+        let (drive, location) = (Arc::clone(&self.drive), self.drive.location());
+        let file = with_timeout(&location, move || {
             let core = drive.core_to_read().map_err(unavailable)?;
             let file = core.tree().volume.open(&path);
             let file = file
@@ -146,7 +148,7 @@ impl FileStore for DriveFileStore {
                 path,
             })
         })?;
-        Ok(Box::new(LimitedRead::new(file, place)))
+        Ok(Box::new(LimitedRead::new(file, location)))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
@@ -183,9 +185,9 @@ impl ReadOnlyFileStore {
     /// [`read_identity`]: crate::read_identity
     pub fn at(path: &Path, folder: FileStoreFolder) -> Result<Self, IdentityError> {
         let disk = RealDisk::new(path);
-        let place = disk.place();
-        timeouts::within_limit(&place, move || Self::on(&disk, folder))
-            .unwrap_or_else(|source| Err(IdentityError::Io { place, source }))
+        let location = disk.location();
+        timeouts::within_limit(&location, move || Self::on(&disk, folder))
+            .unwrap_or_else(|source| Err(IdentityError::Io { location, source }))
     }
 
     /// Like `at`, but for any `Disk` and without a timeout.
@@ -193,12 +195,12 @@ impl ReadOnlyFileStore {
     /// # Errors
     /// See [`IdentityError`].
     pub fn on(disk: &dyn Disk, folder: FileStoreFolder) -> Result<Self, IdentityError> {
-        let place = disk.place();
-        let volume = identity::attach(disk, &place)?;
-        let identity = identity::read_from(&*volume, &place)?;
+        let location = disk.location();
+        let volume = identity::attach(disk, &location)?;
+        let identity = identity::read_from(&*volume, &location)?;
         Ok(Self {
             identity,
-            place,
+            location,
             volume,
             folder,
         })
@@ -268,7 +270,7 @@ impl FileStore for ReadOnlyFileStore {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let (volume, folder) = (Arc::clone(&self.volume), self.folder);
-        with_timeout(&self.place, move || {
+        with_timeout(&self.location, move || {
             list(&*volume, folder).map_err(to_io_error)
         })
     }
@@ -276,14 +278,14 @@ impl FileStore for ReadOnlyFileStore {
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
         let volume = Arc::clone(&self.volume);
-        let file = with_timeout(&self.place, move || {
+        let file = with_timeout(&self.location, move || {
             Ok(OpenFile {
                 file: volume.open(&path)?,
                 core: None,
                 path,
             })
         })?;
-        Ok(Box::new(LimitedRead::new(file, self.place.clone())))
+        Ok(Box::new(LimitedRead::new(file, self.location.clone())))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {

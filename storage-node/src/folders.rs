@@ -45,9 +45,9 @@ pub struct FoundDrive {
 /// `TimedOut` if the disk does not respond.
 pub fn look<T: Send + 'static>(
     root: &Path,
-    look: impl FnOnce() -> T + Send + 'static,
+    access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    within_limit(&root.display().to_string(), look)
+    within_limit(&root.display().to_string(), access)
 }
 
 /// Returns the paths in a folder, or an empty list if it can't be listed.

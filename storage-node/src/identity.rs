@@ -50,40 +50,40 @@ pub struct DriveIdentity {
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// There is no folder: the drive is missing.
-    #[error("{place} does not exist")]
+    #[error("{location} does not exist")]
     NoFolder {
         /// The folder.
-        place: String,
+        location: String,
     },
     /// The folder has no identity file: the drive was wiped, never formatted, or is not mounted.
     #[error(
-        "{place} has no `holdfast-drive` file: the drive is not mounted, was wiped or never formatted"
+        "{location} has no `holdfast-drive` file: the drive is not mounted, was wiped or never formatted"
     )]
     NotFormatted {
         /// The folder.
-        place: String,
+        location: String,
     },
     /// A newer release wrote the identity file, so Holdfast must be upgraded.
-    #[error("{place} has format version {version}; this program reads up to {VERSION}")]
+    #[error("{location} has format version {version}; this program reads up to {VERSION}")]
     Newer {
         /// The folder.
-        place: String,
+        location: String,
         /// The version that was found.
         version: u32,
     },
     /// The identity file is damaged.
-    #[error("{place} has a damaged identity file: {what}")]
+    #[error("{location} has a damaged identity file: {what}")]
     Damaged {
         /// The folder.
-        place: String,
+        location: String,
         /// The check that failed.
         what: &'static str,
     },
     /// The disk failed.
-    #[error("{place}: {source}")]
+    #[error("{location}: {source}")]
     Io {
         /// The folder.
-        place: String,
+        location: String,
         /// The I/O error.
         source: io::Error,
     },
@@ -158,7 +158,7 @@ pub fn format_drive(path: &Path, cluster: ClusterId, drive: DriveId) -> Result<(
 /// # Errors
 /// `AlreadyFormatted`, `NotEmpty`, `Io`.
 pub fn format_disk(disk: &dyn Disk, identity: DriveIdentity) -> Result<(), FormatError> {
-    let path = PathBuf::from(disk.place());
+    let path = PathBuf::from(disk.location());
     match disk.attach() {
         Ok(volume) => format_volume(volume, &path, identity),
         Err(source) => Err(FormatError::Io { path, source }),
@@ -185,13 +185,13 @@ pub fn check_formattable(path: &Path) -> Result<(), FormatError> {
 /// See [`IdentityError`].
 pub fn read_identity(path: &Path) -> Result<DriveIdentity, IdentityError> {
     let disk = RealDisk::new(path);
-    let place = disk.place();
+    let location = disk.location();
     let read = {
-        let place = place.clone();
-        move || read_from(&*attach(&disk, &place)?, &place)
+        let location = location.clone();
+        move || read_from(&*attach(&disk, &location)?, &location)
     };
-    timeouts::within_limit(&place, read)
-        .unwrap_or_else(|source| Err(IdentityError::Io { place, source }))
+    timeouts::within_limit(&location, read)
+        .unwrap_or_else(|source| Err(IdentityError::Io { location, source }))
 }
 
 /// `path` is for messages only.
@@ -260,35 +260,38 @@ fn refuse_unless_empty(volume: &dyn Volume, path: &Path) -> Result<(), FormatErr
     Ok(())
 }
 
-pub(crate) fn attach(disk: &dyn Disk, place: &str) -> Result<Arc<dyn Volume>, IdentityError> {
+pub(crate) fn attach(disk: &dyn Disk, location: &str) -> Result<Arc<dyn Volume>, IdentityError> {
     disk.attach().map_err(|source| match source.kind() {
         io::ErrorKind::NotFound => IdentityError::NoFolder {
-            place: place.to_owned(),
+            location: location.to_owned(),
         },
         _ => IdentityError::Io {
-            place: place.to_owned(),
+            location: location.to_owned(),
             source,
         },
     })
 }
 
-pub(crate) fn read_from(volume: &dyn Volume, place: &str) -> Result<DriveIdentity, IdentityError> {
+pub(crate) fn read_from(
+    volume: &dyn Volume,
+    location: &str,
+) -> Result<DriveIdentity, IdentityError> {
     let bytes = read_file(volume).map_err(|failure| match failure.kind() {
         io::ErrorKind::NotFound => IdentityError::NotFormatted {
-            place: place.to_owned(),
+            location: location.to_owned(),
         },
         _ => IdentityError::Io {
-            place: place.to_owned(),
+            location: location.to_owned(),
             source: io::Error::new(failure.kind(), failure),
         },
     })?;
     decode(&bytes).map_err(|bad| match bad {
         DecodeError::Newer(version) => IdentityError::Newer {
-            place: place.to_owned(),
+            location: location.to_owned(),
             version,
         },
         DecodeError::Damaged(what) => IdentityError::Damaged {
-            place: place.to_owned(),
+            location: location.to_owned(),
             what,
         },
     })

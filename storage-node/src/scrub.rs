@@ -155,8 +155,8 @@ impl Scrub {
     }
 
     /// Returns the drive's path, for display.
-    pub fn place(&self) -> String {
-        self.drive.place()
+    pub fn location(&self) -> String {
+        self.drive.location()
     }
 
     /// Returns the scrub's progress.

@@ -26,35 +26,35 @@ fn blocked_paths() -> MutexGuard<'static, BTreeMap<String, usize>> {
     BLOCKED.lock()
 }
 
-/// Returns whether an access to `place` has timed out and is still blocked.
-pub(crate) fn is_unresponsive(place: &str) -> bool {
-    blocked_paths().contains_key(place)
+/// Returns whether an access to `location` has timed out and is still blocked.
+pub(crate) fn is_unresponsive(location: &str) -> bool {
+    blocked_paths().contains_key(location)
 }
 
-/// Runs `access`, which accesses the disk at `place`, with a timeout and returns its result.
+/// Runs `access`, which accesses the disk at `location`, with a timeout and returns its result.
 ///
 /// # Errors
 /// `TimedOut` if the disk does not respond, although the access may still complete later. Another
 /// error if the thread can't be started or panics.
 pub(crate) fn within_limit<T: Send + 'static>(
-    place: &str,
+    location: &str,
     access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    within(place, LIMIT, access)
+    within(location, LIMIT, access)
 }
 
 fn within<T: Send + 'static>(
-    place: &str,
+    location: &str,
     limit: Duration,
     access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "its disk is not responding");
-    if is_unresponsive(place) {
+    if is_unresponsive(location) {
         return Err(timed_out());
     }
     let (done, receiver) = mpsc::sync_channel(1);
     let is_abandoned = Arc::new(AtomicBool::new(false));
-    let (path, abandoned) = (place.to_owned(), Arc::clone(&is_abandoned));
+    let (path, abandoned) = (location.to_owned(), Arc::clone(&is_abandoned));
     let thread = std::thread::Builder::new().name("look-at-drive".to_owned());
     thread.spawn(move || {
         let result = catch_unwind(AssertUnwindSafe(access));
@@ -79,17 +79,19 @@ fn within<T: Send + 'static>(
         return Ok(result);
     }
     is_abandoned.store(true, Ordering::SeqCst);
-    *blocked.entry(place.to_owned()).or_default() += 1;
+    *blocked.entry(location.to_owned()).or_default() += 1;
     drop(blocked);
-    tracing::warn!("{place} has not responded for {limit:?}: continuing without it until it does");
+    tracing::warn!(
+        "{location} has not responded for {limit:?}: continuing without it until it does"
+    );
     Err(timed_out())
 }
 
-fn release(blocked: &mut BTreeMap<String, usize>, place: &str) {
-    if let Some(count) = blocked.get_mut(place) {
+fn release(blocked: &mut BTreeMap<String, usize>, location: &str) {
+    if let Some(count) = blocked.get_mut(location) {
         *count -= 1;
         if *count == 0 {
-            blocked.remove(place);
+            blocked.remove(location);
         }
     }
 }

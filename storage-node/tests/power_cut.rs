@@ -258,10 +258,10 @@ fn what_was_acknowledged_survives_real_power_cuts() {
     while round < rounds.unwrap_or(ROUNDS) {
         let mut disk = match prepare() {
             Ok(disk) => disk,
-            Err(why) if std::env::var("HOLDFAST_POWER_CUT").as_deref() == Ok("require") => {
-                panic!("no power cut here: {why}");
+            Err(reason) if std::env::var("HOLDFAST_POWER_CUT").as_deref() == Ok("require") => {
+                panic!("no power cut here: {reason}");
             }
-            Err(why) => return skip(&why),
+            Err(reason) => return skip(&reason),
         };
         format_drive(&disk.point().join("drive"), cluster(), drive_id()).unwrap();
         let mut told = Told::new();
@@ -364,9 +364,9 @@ async fn check(mount: &Path, told: &mut Told, round: u64) {
     assert_eq!(listed, there, "round {round}: nothing else is there");
 }
 
-fn skip(why: &str) {
+fn skip(reason: &str) {
     shout(&format!(
-        "SKIPPED: real power cuts were NOT tested here ({why}). They need root, loop devices, \
+        "SKIPPED: real power cuts were NOT tested here ({reason}). They need root, loop devices, \
          mkfs.ext4 and python3; HOLDFAST_POWER_CUT=require makes this a failure."
     ));
 }

@@ -108,10 +108,10 @@ impl Notifier {
         let status_cell = self.board.cell_for(&webhook);
         let target = match HttpTarget::new(&webhook, Arc::clone(&self.net)).await {
             Ok(target) => target,
-            Err(why) => {
+            Err(reason) => {
                 // The next round tries again, because this machine's trusted certificates may be
                 // fixed by then.
-                status_cell.failed(&why, self.clock.now_ms());
+                status_cell.failed(&reason, self.clock.now_ms());
                 return Ok(());
             }
         };

@@ -62,9 +62,9 @@ impl CopyStats {
                 self.bytes += bytes;
             }
             Copied::NotNeeded | Copied::Suspended => {}
-            Copied::Failed(why) | Copied::Discarded(why) => {
+            Copied::Failed(reason) | Copied::Discarded(reason) => {
                 self.failed += 1;
-                self.last_failure = Some(why);
+                self.last_failure = Some(reason);
             }
         }
     }
@@ -73,7 +73,7 @@ impl CopyStats {
         let (blobs, mib, failed) = (self.blobs, self.bytes >> 20, self.failed);
         let counts = format!("{blobs} blobs ({mib} MiB) copied {state}, {failed} attempts failed");
         match &self.last_failure {
-            Some(why) => format!("{counts}; last failure: {why}"),
+            Some(reason) => format!("{counts}; last failure: {reason}"),
             None => counts,
         }
     }

@@ -55,7 +55,7 @@ impl Blobs {
             let count = at_once.min(stripes - first);
             let fragments = match self.read_stripes(location, first, count).await {
                 Ok(fragments) => fragments,
-                Err(why) => return ParityCheck::NotWhole(why),
+                Err(reason) => return ParityCheck::NotWhole(reason),
             };
             for at in 0..count as usize {
                 let blocks: Vec<Bytes> = fragments.iter().map(|run| run[at].clone()).collect();
@@ -88,8 +88,8 @@ impl Blobs {
                     Err(FragmentCheck::Good | FragmentCheck::Missing) => {
                         Err(format!("fragment {index} is not on drive {drive}"))
                     }
-                    Err(FragmentCheck::Corrupt(why) | FragmentCheck::Unreadable(why)) => {
-                        Err(format!("fragment {index} on drive {drive}: {why}"))
+                    Err(FragmentCheck::Corrupt(reason) | FragmentCheck::Unreadable(reason)) => {
+                        Err(format!("fragment {index} on drive {drive}: {reason}"))
                     }
                 }
             },

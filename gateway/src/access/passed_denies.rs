@@ -216,10 +216,10 @@ impl Scan {
                     .then(|| format!("{author}, but {}", it.explanation()))
             }));
         }
-        Ok(policies.iter().find_map(|(place, policy)| {
+        Ok(policies.iter().find_map(|(source, policy)| {
             let denies = policy.possible_denies(LIST_BUCKET, &arn::bucket(name), &listing);
             Some(format!(
-                "an unknown author, whom Statement[{}] of {place} may deny {LIST_BUCKET}",
+                "an unknown author, whom Statement[{}] of {source} may deny {LIST_BUCKET}",
                 denies.first()?
             ))
         }))
@@ -285,14 +285,14 @@ impl Scan {
 
     async fn read_policies(&self) -> Result<Vec<(AccountId, String, AccessPolicy)>> {
         let mut all = Vec::new();
-        for (place, kind) in [
+        for (source, kind) in [
             (PolicyPlace::Managed, "policy"),
             (PolicyPlace::Inline, "inline policy"),
             (PolicyPlace::Key, "the limit of key"),
         ] {
             let mut after = Some(String::new());
             while let Some(cursor) = after.take() {
-                for stored in self.metadata.stored_policies(place, &cursor).await? {
+                for stored in self.metadata.stored_policies(source, &cursor).await? {
                     let policy = AccessPolicy::parse_stored(&stored.text, PolicyKind::Identity);
                     all.extend(policy.has_deny().then_some((
                         stored.account,

@@ -31,8 +31,8 @@ impl<D: Disk> Disk for ReadOnlyDisk<D> {
         Ok(Arc::new(ReadOnlyVolume(self.0.attach()?)))
     }
 
-    fn place(&self) -> String {
-        self.0.place()
+    fn location(&self) -> String {
+        self.0.location()
     }
 }
 

@@ -57,7 +57,7 @@ impl Disk for RealDisk {
         }))
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.path.display().to_string()
     }
 }

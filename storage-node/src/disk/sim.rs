@@ -341,7 +341,7 @@ impl Disk for SimDisk {
         }))
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         "simulated disk".to_owned()
     }
 }

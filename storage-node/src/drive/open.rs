@@ -64,7 +64,7 @@ pub(super) fn open(
     config: &DriveConfig,
     drive: &LocalDrive,
 ) -> Result<Running, Absent> {
-    let location = disk.place();
+    let location = disk.location();
     let volume = identity::attach(disk, &location)?;
     check_identity(
         &*volume,

@@ -46,7 +46,7 @@ impl LocalDrive {
         self.store.scrub_period_seconds.saturating_mul(1000)
     }
 
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         self.path().display().to_string()
     }
 

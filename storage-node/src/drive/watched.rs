@@ -49,8 +49,8 @@ impl Disk for WatchedDisk {
         }))
     }
 
-    fn place(&self) -> String {
-        self.disk.place()
+    fn location(&self) -> String {
+        self.disk.location()
     }
 }
 

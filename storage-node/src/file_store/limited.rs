@@ -17,17 +17,17 @@ const WINDOW: usize = 256 << 10;
 
 /// Runs a disk access, and fails if it times out.
 pub(super) fn with_timeout<T: Send + 'static>(
-    place: &str,
+    location: &str,
     access: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    timeouts::within_limit(place, access)?
+    timeouts::within_limit(location, access)?
 }
 
 /// An open file that is read with a timeout. It may be appended to concurrently, but existing bytes
 /// do not change.
 pub(super) struct LimitedRead {
     file: Arc<OpenFile>,
-    place: String,
+    location: String,
     window: Mutex<Window>,
 }
 
@@ -47,17 +47,17 @@ impl Window {
 }
 
 impl LimitedRead {
-    pub(super) fn new(file: OpenFile, place: String) -> Self {
+    pub(super) fn new(file: OpenFile, location: String) -> Self {
         Self {
             file: Arc::new(file),
-            place,
+            location,
             window: Mutex::default(),
         }
     }
 
     fn fetch(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let file = Arc::clone(&self.file);
-        with_timeout(&self.place, move || {
+        with_timeout(&self.location, move || {
             let mut bytes = vec![0; len];
             let count = file.read_at(&mut bytes, offset)?;
             bytes.truncate(count);
@@ -90,7 +90,7 @@ impl FileReader for LimitedRead {
 
     fn len_bytes(&self) -> io::Result<u64> {
         let file = Arc::clone(&self.file);
-        with_timeout(&self.place, move || file.len_bytes())
+        with_timeout(&self.location, move || file.len_bytes())
     }
 }
 

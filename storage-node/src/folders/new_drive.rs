@@ -265,7 +265,7 @@ mod tests {
             ..new.clone()
         });
         assert_matches!(shared, NewDriveError::SharedDisk { with, .. } if with == data);
-        for (requested, why) in [
+        for (requested, reason) in [
             ("drives/07".into(), "not an absolute path"),
             (data.clone(), "overlap"),
         ] {
@@ -273,7 +273,7 @@ mod tests {
                 folder: requested,
                 ..new.clone()
             });
-            assert!(error.to_string().contains(why), "{error}");
+            assert!(error.to_string().contains(reason), "{error}");
         }
 
         let made = new.make().unwrap();

@@ -420,7 +420,7 @@ mod tests {
         out.extend(payload.concat());
     }
 
-    fn place() -> RecordOrigin {
+    fn location() -> RecordOrigin {
         let at = Position {
             segment: 3,
             offset: 4096,
@@ -438,12 +438,12 @@ mod tests {
         let payload = vec![5; 5000];
         encode_put(
             &mut bytes,
-            place(),
+            location(),
             &header(),
             &[11, 22],
             [&payload[..4096], &payload[4096..]],
         );
-        let record = decode_record(&bytes, place().at, Some(77)).unwrap();
+        let record = decode_record(&bytes, location().at, Some(77)).unwrap();
         assert_eq!(
             record.body,
             Body::Put {
@@ -464,7 +464,7 @@ mod tests {
         };
         assert_eq!(decode_record(&bytes, other_segment, Some(77)), None);
         assert_eq!(
-            decode_record(&bytes, place().at, Some(78)),
+            decode_record(&bytes, location().at, Some(78)),
             None,
             "an older life of the number"
         );
@@ -472,7 +472,7 @@ mod tests {
             let mut damaged = bytes.clone();
             damaged[at] ^= 4;
             assert_eq!(
-                decode_record(&damaged, place().at, Some(77)),
+                decode_record(&damaged, location().at, Some(77)),
                 None,
                 "byte {at}"
             );
@@ -483,14 +483,14 @@ mod tests {
     fn a_tombstone_reads_back() {
         let tombstone = Tombstone {
             id: header().id,
-            horizon: place().at,
+            horizon: location().at,
             oldest: 1,
             newest: 3,
             deleted_len: 200,
         };
         let mut bytes = Vec::new();
-        encode_tombstone(&mut bytes, place(), &tombstone);
-        let record = decode_record(&bytes, place().at, Some(77)).unwrap();
+        encode_tombstone(&mut bytes, location(), &tombstone);
+        let record = decode_record(&bytes, location().at, Some(77)).unwrap();
         assert_eq!(record.len(), bytes.len());
         assert_eq!(record.body, Body::Tombstone(tombstone));
     }
@@ -526,15 +526,21 @@ mod tests {
             segment: 3,
             generation: 77,
         });
-        encode_put(&mut bytes, place(), &header(), &[11, 22], [&[5; 5000][..]]);
+        encode_put(
+            &mut bytes,
+            location(),
+            &header(),
+            &[11, 22],
+            [&[5; 5000][..]],
+        );
         let tombstone = Tombstone {
             id: header().id,
-            horizon: place().at,
+            horizon: location().at,
             oldest: 1,
             newest: 3,
             deleted_len: 0,
         };
-        encode_tombstone(&mut bytes, place(), &tombstone);
+        encode_tombstone(&mut bytes, location(), &tombstone);
         assert_eq!(checksum::of(&bytes), GOLDEN);
     }
 

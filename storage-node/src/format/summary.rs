@@ -81,7 +81,7 @@ mod tests {
             segment: 3,
             offset: 4096,
         };
-        let place = RecordOrigin {
+        let origin = RecordOrigin {
             at,
             generation: 77,
             synced_to: 4096,
@@ -89,7 +89,7 @@ mod tests {
         let mut header = Sample::new("copies:2", 200_000, 1).header;
         header.id.blob = holdfast_types::BlobId::from_bytes([9; 16]);
         let mut heads = Vec::new();
-        encode_put_head(&mut heads, place, &header, &[11, 22]);
+        encode_put_head(&mut heads, origin, &header, &[11, 22]);
         encode(heads, 77, 51 * 4096)
     }
 

@@ -50,7 +50,7 @@ impl LocalStore {
             }
             let late = drives.iter().filter(|drive| !is_open.contains(&drive.id()));
             let (unresponsive, busy): (Vec<_>, Vec<_>) = late.partition(|drive| {
-                drive.is_unresponsive() || timeouts::is_unresponsive(&drive.place())
+                drive.is_unresponsive() || timeouts::is_unresponsive(&drive.location())
             });
             // Keep waiting if most drives are unresponsive: the machine is probably busy, and the
             // store can't work without them.

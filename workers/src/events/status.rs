@@ -52,21 +52,24 @@ impl StatusCell {
     }
 
     /// Records that the target refused one event.
-    pub(super) fn refused(&self, why: &str) {
+    pub(super) fn refused(&self, reason: &str) {
         self.change(|status| {
             status.failed += 1;
-            status.last_error = Some(why.to_owned());
+            status.last_error = Some(reason.to_owned());
         });
     }
 
     /// Records a failure of the target. Only the first failure of a series is logged.
-    pub(super) fn failed(&self, why: &str, now_ms: u64) {
+    pub(super) fn failed(&self, reason: &str, now_ms: u64) {
         self.change(|status| {
             status.failed += 1;
-            status.last_error = Some(why.to_owned());
+            status.last_error = Some(reason.to_owned());
             if status.failing_since_ms.is_none() {
                 status.failing_since_ms = Some(now_ms);
-                tracing::warn!(webhook = status.name, "webhook delivery is failing: {why}");
+                tracing::warn!(
+                    webhook = status.name,
+                    "webhook delivery is failing: {reason}"
+                );
             }
         });
     }
@@ -158,7 +161,7 @@ impl WebhookBoard {
         let webhook = webhook.ok_or(MetadataError::NotFound("webhook"))?;
         let target = match HttpTarget::new(webhook, Arc::clone(&self.net)).await {
             Ok(target) => target,
-            Err(why) => return Ok(Err(why)),
+            Err(reason) => return Ok(Err(reason)),
         };
         let message = TestMessage {
             number: 0,

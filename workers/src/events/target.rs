@@ -137,12 +137,16 @@ mod tests {
             (500, false, false),
             (503, false, false),
         ] {
-            let answer = classify_reply(Reply {
+            let outcome = classify_reply(Reply {
                 status: StatusCode::from_u16(status).unwrap(),
                 retry_after: None,
             });
-            assert_eq!(answer == PostOutcome::Taken, taken, "{status}");
-            assert_eq!(matches!(answer, PostOutcome::Poison(_)), poison, "{status}");
+            assert_eq!(outcome == PostOutcome::Taken, taken, "{status}");
+            assert_eq!(
+                matches!(outcome, PostOutcome::Poison(_)),
+                poison,
+                "{status}"
+            );
         }
     }
 }

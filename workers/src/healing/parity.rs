@@ -102,8 +102,8 @@ impl ParitySampler {
     async fn check(&self, location: BlobLocation) -> Result<(), WorkError> {
         match self.blobs.check_parity(&location).await {
             ParityCheck::Fits => self.report.send_modify(|report| report.checked += 1),
-            ParityCheck::NotWhole(why) => {
-                tracing::debug!(blob = %location.blob, "skipped a blob's parity check: {why}");
+            ParityCheck::NotWhole(reason) => {
+                tracing::debug!(blob = %location.blob, "skipped a blob's parity check: {reason}");
                 self.report.send_modify(|report| report.not_whole += 1);
             }
             ParityCheck::Wrong { stripe, fragments } => {

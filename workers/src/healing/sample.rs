@@ -137,16 +137,16 @@ impl Sampler {
                 .await
             {
                 FragmentCheck::Good => continue,
-                FragmentCheck::Unreadable(why) => {
-                    unreached = Some(why);
+                FragmentCheck::Unreadable(reason) => {
+                    unreached = Some(reason);
                     continue;
                 }
                 FragmentCheck::Missing => {
                     problems.push(format!("fragment {fragment} is not on drive {drive}"));
                     DebtKind::Missing
                 }
-                FragmentCheck::Corrupt(why) => {
-                    problems.push(format!("fragment {fragment} on drive {drive}: {why}"));
+                FragmentCheck::Corrupt(reason) => {
+                    problems.push(format!("fragment {fragment} on drive {drive}: {reason}"));
                     DebtKind::Corrupt
                 }
             };
@@ -155,7 +155,7 @@ impl Sampler {
         problems.extend(self.hash(location).await?);
         Ok(match (problems.is_empty(), unreached) {
             (false, _) => SampleOutcome::Damaged(problems, debts),
-            (true, Some(why)) => SampleOutcome::Unreachable(why),
+            (true, Some(reason)) => SampleOutcome::Unreachable(reason),
             (true, None) => SampleOutcome::Good,
         })
     }
@@ -211,8 +211,8 @@ impl Sampler {
         match outcome {
             SampleOutcome::Good => self.report.send_modify(|report| report.good += 1),
             SampleOutcome::Deleted => self.report.send_modify(|report| report.gone += 1),
-            SampleOutcome::Unreachable(why) => {
-                tracing::debug!(%blob, stage, "can't read back a sampled write completely: {why}");
+            SampleOutcome::Unreachable(reason) => {
+                tracing::debug!(%blob, stage, "can't read back a sampled write completely: {reason}");
                 self.report.send_modify(|report| report.unreached += 1);
             }
             SampleOutcome::Damaged(problems, debts) => {

@@ -216,8 +216,8 @@ impl Run<'_> {
             _ => HashSet::new(),
         };
         if !elsewhere.is_empty() {
-            let why = "the data of some buckets is confined to other regions: verify there too";
-            self.report.skip(Invariant::I2, why);
+            let reason = "the data of some buckets is confined to other regions: verify there too";
+            self.report.skip(Invariant::I2, reason);
         }
         let mut after: Option<VersionCursor> = None;
         loop {
@@ -304,7 +304,7 @@ impl Run<'_> {
                 return Ok(());
             }
             HashOutcome::Other(problems) => problems,
-            HashOutcome::Unreadable(why) => vec![format!("its bytes can't be read: {why}")],
+            HashOutcome::Unreadable(reason) => vec![format!("its bytes can't be read: {reason}")],
         };
         // The version and its data may have been deleted since its row was read.
         if self.verifier.is_live && self.was_deleted(version).await? {

@@ -166,7 +166,7 @@ impl Copying {
                 };
                 attempt.rewrite(pending_copy, spec, &drives).await
             }
-            Err(why) => Ok(Copied::Failed(why)),
+            Err(reason) => Ok(Copied::Failed(reason)),
         }
     }
 
@@ -237,15 +237,15 @@ impl Copying {
             () = self.lane_changes(pending_copy) => return Err(Copied::Failed("its nearest source has changed".to_owned())),
         }
         // Boxed, so that the thousands of waiting copies stay small.
-        let why = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
+        let reason = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
             Ok(receipt) => return Ok(receipt),
             Err(PutError::Body(_)) if source.was_suspended() => return Err(Copied::Suspended),
             Err(PutError::Body(read)) => read.to_string(),
             Err(error) => error.to_string(),
         };
         Err(match source.has_begun() {
-            true => Copied::Discarded(why),
-            false => Copied::Failed(why),
+            true => Copied::Discarded(reason),
+            false => Copied::Failed(reason),
         })
     }
 

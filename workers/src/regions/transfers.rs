@@ -295,8 +295,8 @@ impl Transfers {
             Err(error @ MetadataError::LeaseLost(_)) => Copied::Failed(error.to_string()),
             copied => copied?,
         };
-        if let Copied::Failed(why) | Copied::Discarded(why) = &copied {
-            tracing::debug!(%blob, "can't copy a blob to this region yet: {why}");
+        if let Copied::Failed(reason) | Copied::Discarded(reason) = &copied {
+            tracing::debug!(%blob, "can't copy a blob to this region yet: {reason}");
         }
         stats.count(copied);
         Ok(())

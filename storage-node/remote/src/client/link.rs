@@ -495,11 +495,11 @@ impl Link {
         self.unreached(format!("did not respond within {} s", after.as_secs()))
     }
 
-    fn unreached(&self, why: impl ToString) -> Unreached {
+    fn unreached(&self, reason: impl ToString) -> Unreached {
         Unreached {
             node: self.member.name.clone(),
             address: self.member.address.to_string(),
-            reason: why.to_string(),
+            reason: reason.to_string(),
         }
     }
 }

@@ -121,8 +121,8 @@ impl Fences {
         let Some(generation) = parse_number(head, GENERATION)? else {
             return Ok(None);
         };
-        let mut shelves = store.shelves(FileStoreFolder::Fence).into_iter();
-        let Some(file_store) = shelves.find(|file_store| file_store.drive() == drive) else {
+        let mut file_stores = store.shelves(FileStoreFolder::Fence).into_iter();
+        let Some(file_store) = file_stores.find(|file_store| file_store.drive() == drive) else {
             // The drive is unavailable. The store reports the reason.
             return Ok(None);
         };

@@ -180,7 +180,7 @@ impl Cursor {
     pub(super) fn next(&mut self) -> Result<Option<Entry>, Failure> {
         let shape = self.run.shape;
         while self.next < shape.entries {
-            let (page, place) = (self.next / shape.per_page(), self.next % shape.per_page());
+            let (page, slot) = (self.next / shape.per_page(), self.next % shape.per_page());
             let held = (self.pages.len() / PAGE) as u64;
             if page == self.first_page + held {
                 let count = (2 * held).clamp(1, READ_AHEAD_PAGES);
@@ -189,7 +189,7 @@ impl Cursor {
                 self.first_page = page;
                 self.run.read_pages(page, &mut self.pages)?;
             }
-            let at = (page - self.first_page) as usize * PAGE + place as usize * shape.entry_len();
+            let at = (page - self.first_page) as usize * PAGE + slot as usize * shape.entry_len();
             let entry = shape.decode_entry(&self.pages[at..][..shape.entry_len()]);
             self.next += 1;
             if self.after.is_none_or(|after| entry.0 > after) {

@@ -209,8 +209,8 @@ impl Marker {
             round == Round::Check || age_ms(drive) >= due_ms
         };
         let drive_marks = self.read(is_due).await;
-        if let Some(why) = find_later_epoch(records, &drive_marks) {
-            return self.refuse(records, &why).await;
+        if let Some(reason) = find_later_epoch(records, &drive_marks) {
+            return self.refuse(records, &reason).await;
         }
         let ahead = marked_drives(&drive_marks).find(|(drive, mark)| {
             is_ahead(records, *drive, *mark) && !mutant::active(Mutant::IgnoreDatabaseRollback)
@@ -307,8 +307,8 @@ impl Marker {
             let in_use = observation.is_in_use(&drive_marks);
             let in_use = in_use.then(|| "another database is marking the drives".to_owned());
             let is_quiet = observation.began.elapsed() >= self.quiet_period;
-            if let Some(why) = find_later_epoch(records, &drive_marks).or(in_use) {
-                return self.refuse(records, &why).await;
+            if let Some(reason) = find_later_epoch(records, &drive_marks).or(in_use) {
+                return self.refuse(records, &reason).await;
             } else if !is_quiet {
                 return Ok(Claim::Waiting);
             }
@@ -360,9 +360,9 @@ impl Marker {
         metadata.update_restore_points(&survey).await.map(drop)
     }
 
-    async fn refuse(&self, records: &MarkRecords, why: &str) -> Result<Claim, MetadataError> {
+    async fn refuse(&self, records: &MarkRecords, reason: &str) -> Result<Claim, MetadataError> {
         if self.marks.metadata.refuse_claim(records).await? {
-            tracing::error!(epoch = %records.epoch, "this database may not use the drives: {why}");
+            tracing::error!(epoch = %records.epoch, "this database may not use the drives: {reason}");
         }
         Ok(self.marks.records().await?.claim)
     }

@@ -47,7 +47,7 @@ impl Worker for DriveScrub {
     }
 
     fn subject(&self) -> Option<String> {
-        Some(self.scrub.place())
+        Some(self.scrub.location())
     }
 
     fn advance(&self) -> Option<Advance> {
@@ -85,7 +85,7 @@ impl Worker for DriveScrub {
 
     fn doing(&self) -> String {
         let progress = self.scrub.progress();
-        let location = self.scrub.place();
+        let location = self.scrub.location();
         if self.scrub.is_away() {
             return format!("{location}: waiting for the drive");
         }

@@ -233,12 +233,12 @@ fn check_redundancy(
         let _ = write!(message, "; {unplaced} were not written");
     }
     for observed in observed {
-        let why = match &observed.state {
+        let reason = match &observed.state {
             FragmentState::Good => continue,
             FragmentState::Missing => "is missing".to_owned(),
-            FragmentState::Bad(why) => format!("is bad ({why})"),
+            FragmentState::Bad(reason) => format!("is bad ({reason})"),
             FragmentState::Another(_) => "was replaced by another fragment".to_owned(),
-            FragmentState::Unreadable(why) => format!("can't be read now ({why})"),
+            FragmentState::Unreadable(reason) => format!("can't be read now ({reason})"),
         };
         let repair_note = blob
             .debts
@@ -252,7 +252,7 @@ fn check_redundancy(
         let (index, drive) = (observed.index.0, observed.drive);
         let _ = write!(
             message,
-            "; fragment {index} on drive {drive} {why}{repair_note}"
+            "; fragment {index} on drive {drive} {reason}{repair_note}"
         );
     }
     let severity = if good < usize::from(layout.k()) {

@@ -103,14 +103,14 @@ impl Reader<'_> {
             }),
             Ok(problems) => Ok(HashOutcome::Other(problems)),
             // Corrupt rows are a finding about this version, not a failure of the verification.
-            Err(ReadError::Metadata(MetadataError::Corrupt(why))) => {
-                Ok(HashOutcome::Unreadable(why))
+            Err(ReadError::Metadata(MetadataError::Corrupt(reason))) => {
+                Ok(HashOutcome::Unreadable(reason))
             }
             // The version was lost with a region that an operator gave up, and is already listed as
             // lost.
             Err(ReadError::Metadata(MetadataError::Lost)) => Ok(HashOutcome::Nothing),
             Err(ReadError::Metadata(error)) => Err(error),
-            Err(ReadError::Bytes(why)) => Ok(HashOutcome::Unreadable(why)),
+            Err(ReadError::Bytes(reason)) => Ok(HashOutcome::Unreadable(reason)),
             Err(ReadError::Sealed) => Ok(HashOutcome::Encrypted),
         }
     }

@@ -76,10 +76,10 @@ impl Run<'_> {
     async fn check_files(&mut self, mut check: FileCheck) -> Result<(), VerifyError> {
         while check.drives_left() > 0 {
             for drive in check.step(&*self.verifier.store).await {
-                let why = format!(
+                let reason = format!(
                     "the folders of drive {drive} could not be checked: verify again when it is online"
                 );
-                self.report.skip(Invariant::I6, &why);
+                self.report.skip(Invariant::I6, &reason);
             }
             self.checkpoint().await?;
         }
@@ -171,7 +171,7 @@ impl Run<'_> {
                         }
                         Listed::Yes => self.check_fragment(location, drive, &id).await,
                         Listed::No => FragmentState::Missing,
-                        Listed::Unknown(why) => FragmentState::Unreadable(why),
+                        Listed::Unknown(reason) => FragmentState::Unreadable(reason),
                     };
                     // A fragment that is recorded as damaged appears intact unless its blocks are
                     // read.
@@ -230,7 +230,7 @@ impl Run<'_> {
             FragmentCheck::Good => FragmentState::Good,
             FragmentCheck::Missing => FragmentState::Missing,
             FragmentCheck::Corrupt(message) => FragmentState::Bad(message),
-            FragmentCheck::Unreadable(why) => FragmentState::Unreadable(why),
+            FragmentCheck::Unreadable(reason) => FragmentState::Unreadable(reason),
         }
     }
 
@@ -472,7 +472,7 @@ impl Listings {
         if let Some(drives) = &self.individual_drives {
             return match drives.get(&drive) {
                 Some(Ok(())) => Listed::Yes,
-                Some(Err(why)) => Listed::Unknown(why.clone()),
+                Some(Err(reason)) => Listed::Unknown(reason.clone()),
                 None => Listed::Unknown("the drive does not belong to this store".to_owned()),
             };
         }
@@ -482,8 +482,8 @@ impl Listings {
                 false => Listed::No,
             };
         }
-        let why = self.unreadable.get(&drive).cloned();
-        Listed::Unknown(why.unwrap_or_else(|| "the drive is unreachable".to_owned()))
+        let reason = self.unreadable.get(&drive).cloned();
+        Listed::Unknown(reason.unwrap_or_else(|| "the drive is unreachable".to_owned()))
     }
 }
 

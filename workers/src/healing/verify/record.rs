@@ -77,11 +77,11 @@ impl Run<'_> {
         };
         let saved = result.save(&self.verifier.metadata).await;
         if let Some(error) = self.record_error.take().or(saved.err()) {
-            let why = format!(
+            let reason = format!(
                 "some results did not reach repair and the status ({error}): verify again when \
                  the metadata accepts writes"
             );
-            self.report.skip(Invariant::I1, &why);
+            self.report.skip(Invariant::I1, &reason);
         }
     }
 }

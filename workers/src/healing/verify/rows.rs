@@ -95,12 +95,12 @@ impl Run<'_> {
             };
             after = usage.bucket;
             if usage.is_large && !self.count_large(&mut usage).await? {
-                let why = format!(
+                let reason = format!(
                     "the usage counters of bucket {} were not checked, because it is large and was \
                      written to meanwhile",
                     usage.name
                 );
-                self.report.skip(Invariant::Rows, &why);
+                self.report.skip(Invariant::Rows, &reason);
             } else if usage.told != usage.counted {
                 let message = format!(
                     "the usage counters of bucket {} show {}, but it has {}",

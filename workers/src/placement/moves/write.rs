@@ -90,7 +90,7 @@ impl Run<'_> {
         location: &BlobLocation,
         targets: &[(FragmentIndex, DriveId)],
     ) -> Result<Vec<Rebuilt>, String> {
-        let mut why = match self.blobs.rebuild(location.clone(), targets).await {
+        let mut reason = match self.blobs.rebuild(location.clone(), targets).await {
             Err(error @ RebuildError::Unavailable { .. }) => error.to_string(),
             result => return result.map_err(|error| error.to_string()),
         };
@@ -101,15 +101,15 @@ impl Run<'_> {
         for from in locations {
             match self.blobs.rebuild_from(location, targets, from).await {
                 Ok(results) => return Ok(results),
-                Err(error) => why = format!("{why}; {error}"),
+                Err(error) => reason = format!("{reason}; {error}"),
             }
         }
         let old = self.old_copy(location).await;
-        let Some(old) = old.map_err(|error| format!("{why}; {error}"))? else {
-            return Err(why);
+        let Some(old) = old.map_err(|error| format!("{reason}; {error}"))? else {
+            return Err(reason);
         };
         let rebuilt = self.blobs.rebuild_from(location, targets, old).await;
-        rebuilt.map_err(|error| format!("{why}; {error}"))
+        rebuilt.map_err(|error| format!("{reason}; {error}"))
     }
 
     /// Deletes a corrupt fragment that is to be replaced, and returns whether it is gone. It may

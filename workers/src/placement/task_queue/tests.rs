@@ -29,7 +29,7 @@ fn helper(world: &World) -> MoveWorker {
 
 /// Returns a queue that has repaired four of eight damaged blobs, and posted a task with the
 /// others.
-async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> TaskQueue {
+async fn queue_with_a_posted_task(world: &World, damage: DebtKind) -> TaskQueue {
     let mut task_queue = TaskQueue::new(
         mover(world, world.take_lease(MOVING).await),
         "repair",
@@ -78,7 +78,7 @@ async fn debts(world: &World) -> usize {
 #[tokio::test]
 async fn a_helper_repairs_a_task_and_the_holder_counts_it() {
     let world = World::new().await;
-    let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Missing).await;
+    let mut task_queue = queue_with_a_posted_task(&world, DebtKind::Missing).await;
     let mut helper = helper(&world);
     assert_eq!(helper.work().await.unwrap(), Progress::Busy);
     assert_eq!(debts(&world).await, 0);
@@ -90,7 +90,7 @@ async fn a_helper_repairs_a_task_and_the_holder_counts_it() {
 #[tokio::test]
 async fn without_a_helper_the_holder_takes_the_task_back() {
     let world = World::new().await;
-    let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Missing).await;
+    let mut task_queue = queue_with_a_posted_task(&world, DebtKind::Missing).await;
     assert_eq!(written(&mut task_queue).await, 4);
     assert!(task_queue.is_idle() && world.metadata.claim_task().await.unwrap().is_none());
     assert_eq!(debts(&world).await, 0);
@@ -100,7 +100,7 @@ async fn without_a_helper_the_holder_takes_the_task_back() {
 #[tokio::test]
 async fn a_helper_deletes_nothing_and_leaves_such_jobs_to_the_holder() {
     let world = World::new().await;
-    let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Corrupt).await;
+    let mut task_queue = queue_with_a_posted_task(&world, DebtKind::Corrupt).await;
     helper(&world).work().await.unwrap();
     for debt in world.metadata.debts(None, 100).await.unwrap() {
         let stat = world.store.stat(debt.drive.unwrap(), &debt.fragment).await;
@@ -115,7 +115,7 @@ async fn a_helper_deletes_nothing_and_leaves_such_jobs_to_the_holder() {
 async fn a_frozen_helper_changes_nothing_once_its_task_is_taken_back_or_the_lease_has_moved() {
     for has_lease_moved in [false, true] {
         let world = World::new().await;
-        let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Missing).await;
+        let mut task_queue = queue_with_a_posted_task(&world, DebtKind::Missing).await;
         let claimed = world.metadata.claim_task().await.unwrap().unwrap();
         assert_eq!(
             written(&mut task_queue).await,
