@@ -1,4 +1,5 @@
-//! Tests of the worker with real metadata: a round, a restart in the middle, and its status text.
+//! Tests of the lifecycle worker with real metadata: a round, a restart in the middle, and its
+//! status text.
 
 use holdfast_metadata::buckets::lifecycle::{
     Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules,

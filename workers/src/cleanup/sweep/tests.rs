@@ -1,5 +1,5 @@
-//! Tests the sweep with real metadata and in-memory drives: what is deleted, what is kept, and the
-//! state after a crash.
+//! Tests the *sweep*, which deletes the data of deleted objects, with real metadata and in-memory
+//! drives: what is deleted, what is kept, and the state after a crash.
 
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, ReadsReport};
 use holdfast_storage_node::memory::MemoryFault;

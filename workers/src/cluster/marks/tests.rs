@@ -1,5 +1,6 @@
-//! Tests with real metadata and in-memory marks, which a test can set to any earlier or foreign
-//! state.
+//! Tests the *marks*: numbers on the drives that show whether the database was restored or rolled
+//! back. The metadata is real. The marks are in memory, and a test can set them to any earlier or
+//! foreign state.
 
 use std::time::Duration;
 

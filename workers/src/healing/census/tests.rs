@@ -1,4 +1,4 @@
-//! Tests of the census with real metadata and in-memory drives.
+//! Tests the *census*, which counts the blobs at risk, with real metadata and in-memory drives.
 
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};

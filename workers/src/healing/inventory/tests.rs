@@ -1,4 +1,5 @@
-//! Tests with drives and placements that disagree, or that change while they are compared.
+//! Tests the *inventory*, which compares the drives' files with the metadata, when the two
+//! disagree, or change while they are compared.
 
 use std::assert_matches;
 use std::sync::Arc;

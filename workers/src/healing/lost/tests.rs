@@ -1,5 +1,6 @@
 //! Tests in which a drive is removed while an operation that chose it is in flight. Even if the
-//! operation finishes after the removal and after the walk, every missing fragment must get a debt.
+//! operation finishes after the removal and after the scan of the drive's blobs, every missing
+//! fragment must get a *debt*, the row that queues its repair.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Tests with ids that were listed long before their page, and with restarts.
+//! Tests the comparison of drives and metadata with fragment ids that were listed long before their
+//! page, and with restarts.
 
 use super::*;
 use crate::cleanup::sweep::Sweeper;

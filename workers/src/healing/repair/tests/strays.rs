@@ -1,4 +1,5 @@
-//! Tests the deletion of strays after crashes and in the presence of corrupt rows.
+//! Tests the deletion of *strays* (recorded fragments that no blob uses) after crashes and in the
+//! presence of corrupt rows.
 
 use holdfast_metadata::repair::{Stray, StrayVerdict};
 

@@ -1,4 +1,5 @@
-//! Tests that the maintenance worker merges the files of a real chain on in-memory drives.
+//! Tests that the maintenance worker merges the files of a real *chain* (a metadata image and the
+//! journal files after it) on in-memory drives.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! Tests the order of copies while a safe point waits behind a backlog.
+//! Tests the order of copies while a *safe point* (a snapshot of which a region must have every
+//! object) waits behind a backlog.
 
 use holdfast_metadata::model::Versioning;
 use holdfast_metadata::snapshots::{Arrival, Reach};

@@ -1,4 +1,5 @@
-//! Tests how a lease holder with a full lane shares copies with a helper.
+//! Tests how a lease holder whose link from another region is saturated shares its copies with
+//! another process.
 
 use std::assert_matches;
 
