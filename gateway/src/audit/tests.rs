@@ -1,3 +1,5 @@
+//! Tests that the audit log writes every event or counts it as lost, also after failures.
+
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

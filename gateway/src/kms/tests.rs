@@ -1,3 +1,5 @@
+//! Tests the cache in front of the key service, and the parsing of key ids.
+
 use std::assert_matches;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests puts that write one body to several regions at once.
+
 use std::assert_matches;
 use std::sync::Arc;
 
