@@ -16,7 +16,6 @@ use holdfast_metadata::links::{
 };
 use holdfast_metadata::model::Version;
 use holdfast_metadata::objects::foreign::ImportPlace;
-use holdfast_s3::op::{ETag, WriteCondition};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
@@ -190,7 +189,8 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
         )
 }
 
-const fn keeps_local(record: &DifferenceRecord) -> bool {
+/// Whether the operator has chosen to keep the local state.
+pub(super) const fn keeps_local(record: &DifferenceRecord) -> bool {
     matches!(record.choice, Some(Choice::Here | Choice::Both))
 }
 
@@ -400,12 +400,9 @@ impl KeySync<'_> {
     }
 
     async fn write_on_top(&self, finding: &Finding) -> Result<()> {
-        let current = finding.own.as_ref().filter(|it| !it.is_delete_marker);
-        let condition = current.map_or(WriteCondition::IfAbsent, |it| {
-            WriteCondition::IfETag(ETag::from_text(&it.etag))
-        });
+        let mode = CopyMode::on_top_of(finding.own.as_ref());
         self.engine
-            .copy_version(self.source, &finding.version, CopyMode::OnTop(condition))
+            .copy_version(self.source, &finding.version, mode)
             .await?;
         self.engine.record_read(&finding.version).await
     }

@@ -16,7 +16,7 @@ use holdfast_s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
 use holdfast_s3::op::{
     AbortMultipartUploadInput, BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim,
     CompleteMultipartUploadInput, CompletedPart, CreateMultipartUploadInput, DeleteObjectInput,
-    GovernanceBypass, MAX_SINGLE_BODY_LEN, ObjectLock, PutObjectInput, UploadPartInput,
+    ETag, GovernanceBypass, MAX_SINGLE_BODY_LEN, ObjectLock, PutObjectInput, UploadPartInput,
     WriteCondition, WriteEncryption,
 };
 use holdfast_types::mutant::{self, Mutant};
@@ -33,6 +33,16 @@ pub(super) enum CopyMode {
     Import(ImportPlace),
     /// As an ordinary client write on top of the existing versions.
     OnTop(WriteCondition),
+}
+
+impl CopyMode {
+    /// A write that succeeds only while `current` is still the key's current version.
+    pub(super) fn on_top_of(current: Option<&Version>) -> Self {
+        Self::OnTop(match current.filter(|it| !it.is_delete_marker) {
+            Some(object) => WriteCondition::IfETag(ETag::from_text(&object.etag)),
+            None => WriteCondition::IfAbsent,
+        })
+    }
 }
 
 struct VersionCopy<'a> {

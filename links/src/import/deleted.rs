@@ -14,7 +14,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_metadata::command::{CopyObject, CreateBucket, WriteCondition};
 use holdfast_metadata::identity::{BucketAccessChange, NewBucketAccess};
 use holdfast_metadata::imports::KeyState;
-use holdfast_metadata::links::{Choice, DifferenceKind, DifferenceRecord, Pair};
+use holdfast_metadata::links::{DifferenceKind, DifferenceRecord, Pair};
 use holdfast_metadata::model::{
     Attributes, Bucket, BucketId, LockState, OpId, Origin, RetentionMode, Version, Versioning,
 };
@@ -22,6 +22,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_s3::name::BucketName;
 use serde_json::json;
 
+use super::choices::keeps_local;
 use super::read_through::unless_ended;
 use super::source::Source;
 use super::sync_key::KeySync;
@@ -53,8 +54,7 @@ pub fn set_aside_bucket(name: &str, id: BucketId) -> String {
 }
 
 fn keeps_copy_visible(record: &DifferenceRecord) -> bool {
-    record.difference.kind == DifferenceKind::Conflict
-        || matches!(record.choice, Some(Choice::Here | Choice::Both))
+    record.difference.kind == DifferenceKind::Conflict || keeps_local(record)
 }
 
 /// The copies that no client has changed and that are not among the source's versions, the oldest first.

@@ -67,11 +67,7 @@ impl KeySync<'_> {
         if let Some(headers) = description.unknown_lock {
             return Ok(Some(Cause::UnknownLock(headers)));
         }
-        let found = Seen {
-            etag: theirs.etag.clone(),
-            tags: description.stored().tags,
-            lock: description.lock,
-        };
+        let found = description.seen_with(&theirs.etag);
         Ok((!known.iter().any(|it| covers(it, &found))).then_some(Cause::RelabelledCopy(found)))
     }
 }

@@ -447,11 +447,7 @@ impl KeySync<'_> {
         ours: &Seen,
         description: &Description,
     ) -> Result<Option<Cause>> {
-        let theirs = Seen {
-            etag: own.etag.clone(),
-            tags: description.stored().tags,
-            lock: description.lock,
-        };
+        let theirs = description.seen_with(&own.etag);
         let metadata = &self.engine.metadata;
         match self.engine.merged_labels(own, base, ours, &theirs).await? {
             None => {

@@ -1,6 +1,7 @@
 //! An object of another store, as its response to a GET or HEAD describes it.
 
 use holdfast_gateway::ops::transfer;
+use holdfast_metadata::imports::Seen;
 use holdfast_metadata::model::{Attributes, LockState};
 use holdfast_metadata::storage_class::AWS_CLASSES;
 use holdfast_s3::head::Headers;
@@ -101,6 +102,15 @@ impl Description {
 
     pub(crate) fn stored(&self) -> Attributes {
         transfer::stored_attributes(self.attributes.clone(), None, self.class.as_ref())
+    }
+
+    /// Returns the object's tags and lock with `etag`, as an import records them.
+    pub(crate) fn seen_with(&self, etag: &str) -> Seen {
+        Seen {
+            etag: etag.to_owned(),
+            tags: self.stored().tags,
+            lock: self.lock,
+        }
     }
 
     /// Whether the object has these content headers and this user metadata, however that is encoded.

@@ -16,13 +16,12 @@ use holdfast_metadata::links::{
     Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
 };
 use holdfast_metadata::model::{BucketId, Version, VersionId};
-use holdfast_s3::op::{ETag, WriteCondition};
 use http::Method;
 use serde_json::json;
 
 use super::space::{Space, needed_bytes};
 use crate::Engine;
-use crate::import::choices::{Outcome, digest};
+use crate::import::choices::{Outcome, digest, keeps_local};
 use crate::import::copy::CopyMode;
 use crate::import::labels;
 use crate::import::read_through::unless_ended;
@@ -271,11 +270,7 @@ impl KeySync<'_> {
             return Ok(None);
         }
         let (description, _) = self.source.unresolved(Method::HEAD, own).await?;
-        let theirs = Seen {
-            etag: own.etag.clone(),
-            tags: description.stored().tags,
-            lock: description.lock,
-        };
+        let theirs = description.seen_with(&own.etag);
         let ours = self.engine.labels_of(own).await?;
         let merged = labels::merge(None, &ours, &theirs, self.engine.metadata.now_ms());
         Ok(merged.is_none().then_some(theirs))
@@ -304,11 +299,8 @@ impl KeySync<'_> {
                     "MinIO's object does not fit beside the one here: add space, and sync again",
                 )
             })?;
-            let current = dispute.current.as_ref().filter(|it| !it.is_delete_marker);
-            let condition = current.map_or(WriteCondition::IfAbsent, |it| {
-                WriteCondition::IfETag(ETag::from_text(&it.etag))
-            });
-            let copy = engine.copy_version(self.source, theirs, CopyMode::OnTop(condition));
+            let mode = CopyMode::on_top_of(dispute.current.as_ref());
+            let copy = engine.copy_version(self.source, theirs, mode);
             copy.await?;
         }
         for version in &dispute.removed {
@@ -351,10 +343,8 @@ impl Dispute {
         let listed: Vec<_> = self.theirs.iter().map(listed_fields).collect();
         let labels: Vec<_> = self.relabelled.iter().map(|it| &it.1).collect();
         let there = format!("{MARK}{}", digest(&json!([listed, labels])));
-        let kept = record.filter(|it| {
-            matches!(it.choice, Some(Choice::Here | Choice::Both))
-                && it.difference.fingerprint.starts_with(&there)
-        });
+        let kept =
+            record.filter(|it| keeps_local(it) && it.difference.fingerprint.starts_with(&there));
         let current = self.current.as_ref().map(|it| it.uid.to_string());
         Difference {
             subject: Subject::Key(key.to_owned()),
