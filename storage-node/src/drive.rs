@@ -404,13 +404,13 @@ impl LocalDrive {
         }
     }
 
-    fn location(&self) -> DriveLocation {
+    fn current_location(&self) -> DriveLocation {
         self.location.read().clone()
     }
 
     /// Returns the drive's current path, for display.
     pub(crate) fn path(&self) -> PathBuf {
-        self.location().path
+        self.current_location().path
     }
 
     /// Changes the drive's location, unless it is open at the current one. Returns whether it
@@ -484,7 +484,7 @@ impl LocalDrive {
             return;
         }
         let disk = WatchedDisk {
-            disk: self.location().disk,
+            disk: self.current_location().disk,
             calls: Arc::clone(self.health.calls()),
             handles: Arc::default(),
         };
@@ -536,7 +536,7 @@ impl LocalDrive {
             class: DriveClass::DEFAULT,
             state,
             reason,
-            path: self.location().path.display().to_string(),
+            path: self.current_location().path.display().to_string(),
             capacity_bytes: space.capacity_bytes,
             free_bytes: space.free_bytes,
             reserve_bytes: self.store.reserve_bytes,

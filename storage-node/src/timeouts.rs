@@ -60,7 +60,7 @@ fn within<T: Send + 'static>(
         let result = catch_unwind(AssertUnwindSafe(access));
         // Hold the lock, so that the result is either delivered in time or arrives after the
         // timeout was recorded.
-        let mut blocked = blocked();
+        let mut blocked = blocked_paths();
         if abandoned.load(Ordering::SeqCst) {
             release(&mut blocked, &path);
         }
@@ -74,7 +74,7 @@ fn within<T: Send + 'static>(
         }
         Err(RecvTimeoutError::Timeout) => {}
     }
-    let mut blocked = blocked();
+    let mut blocked = blocked_paths();
     if let Ok(result) = receiver.try_recv() {
         return Ok(result);
     }

@@ -97,7 +97,7 @@ impl Trail {
 
     fn update(&self, change: impl FnOnce(&mut Details)) {
         if let Some(details) = &self.details {
-            update(&mut details.lock());
+            change(&mut details.lock());
         }
     }
 

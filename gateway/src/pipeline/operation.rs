@@ -118,7 +118,7 @@ impl Pipeline {
         }
         self.fair_queue.admit(head, request.caller())?;
         let head_result = access::authorize(&request, &route.target)?;
-        let meters = match plan.admitted.read_operation() {
+        let meters = match plan.admitted.take() {
             Some(meters) => meters,
             None => self.admit(
                 &request.principal,
@@ -162,7 +162,7 @@ impl Pipeline {
         let work = Work::of(&operation, page_entries(&route), &head.method);
         let permit = self
             .fair_queue
-            .read_operation(request.caller(), work, request.received.as_ms())
+            .take(request.caller(), work, request.received.as_ms())
             .await;
         let location = location(head, &route);
         plan.begin().await?;

@@ -35,7 +35,7 @@ use super::{Core, SEGMENTS};
 use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
 use crate::format::segment::{
-    self, DriveLocation, FileNote, Position, SegmentHead, Tombstone, Version,
+    self, RecordOrigin, FileNote, Position, SegmentHead, Tombstone, Version,
 };
 use crate::format::summary;
 use crate::staged::Staged;
@@ -369,7 +369,7 @@ impl Appender {
     /// Puts a tombstone into the buffer.
     pub(super) fn add_tombstone(
         &mut self,
-        origin: DriveLocation,
+        origin: RecordOrigin,
         tombstone: &Tombstone,
     ) -> TombstoneRange {
         self.buffer.add_tombstone(origin, tombstone);
@@ -380,13 +380,13 @@ impl Appender {
     }
 
     /// Returns the position that the next buffered record will have.
-    pub(super) fn next_origin(&self) -> DriveLocation {
+    pub(super) fn next_origin(&self) -> RecordOrigin {
         let active = self
             .active
             .as_ref()
             .expect("a batch is made only for an active segment");
         let offset = active.tail + self.buffer.len() as u64;
-        DriveLocation {
+        RecordOrigin {
             at: Position {
                 segment: active.segment,
                 offset,

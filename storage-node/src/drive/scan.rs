@@ -103,7 +103,7 @@ pub(super) fn read(
 
 fn record_result(tree: &Tree, health: &Health, done: Result<(), Failure>) {
     if let Err(failure) = done {
-        health.record_result(&failure, &tree.counters);
+        health.record(&failure, &tree.counters);
     }
 }
 
@@ -143,7 +143,7 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
     }
     let mut has_read_errors = !scanner.failures.is_empty();
     for failure in scanner.failures.drain(..) {
-        health.record_result(&failure, &tree.counters);
+        health.record(&failure, &tree.counters);
     }
     let synced_to = match scanner.summary {
         Some(_) => scanner.end,

@@ -420,7 +420,7 @@ mod tests {
         out.extend(payload.concat());
     }
 
-    fn location() -> RecordOrigin {
+    fn origin() -> RecordOrigin {
         let at = Position {
             segment: 3,
             offset: 4096,
@@ -438,12 +438,12 @@ mod tests {
         let payload = vec![5; 5000];
         encode_put(
             &mut bytes,
-            location(),
+            origin(),
             &header(),
             &[11, 22],
             [&payload[..4096], &payload[4096..]],
         );
-        let record = decode_record(&bytes, location().at, Some(77)).unwrap();
+        let record = decode_record(&bytes, origin().at, Some(77)).unwrap();
         assert_eq!(
             record.body,
             Body::Put {
@@ -464,7 +464,7 @@ mod tests {
         };
         assert_eq!(decode_record(&bytes, other_segment, Some(77)), None);
         assert_eq!(
-            decode_record(&bytes, location().at, Some(78)),
+            decode_record(&bytes, origin().at, Some(78)),
             None,
             "an older life of the number"
         );
@@ -472,7 +472,7 @@ mod tests {
             let mut damaged = bytes.clone();
             damaged[at] ^= 4;
             assert_eq!(
-                decode_record(&damaged, location().at, Some(77)),
+                decode_record(&damaged, origin().at, Some(77)),
                 None,
                 "byte {at}"
             );
@@ -483,14 +483,14 @@ mod tests {
     fn a_tombstone_reads_back() {
         let tombstone = Tombstone {
             id: header().id,
-            horizon: location().at,
+            horizon: origin().at,
             oldest: 1,
             newest: 3,
             deleted_len: 200,
         };
         let mut bytes = Vec::new();
-        encode_tombstone(&mut bytes, location(), &tombstone);
-        let record = decode_record(&bytes, location().at, Some(77)).unwrap();
+        encode_tombstone(&mut bytes, origin(), &tombstone);
+        let record = decode_record(&bytes, origin().at, Some(77)).unwrap();
         assert_eq!(record.len(), bytes.len());
         assert_eq!(record.body, Body::Tombstone(tombstone));
     }
@@ -528,19 +528,19 @@ mod tests {
         });
         encode_put(
             &mut bytes,
-            location(),
+            origin(),
             &header(),
             &[11, 22],
             [&[5; 5000][..]],
         );
         let tombstone = Tombstone {
             id: header().id,
-            horizon: location().at,
+            horizon: origin().at,
             oldest: 1,
             newest: 3,
             deleted_len: 0,
         };
-        encode_tombstone(&mut bytes, location(), &tombstone);
+        encode_tombstone(&mut bytes, origin(), &tombstone);
         assert_eq!(checksum::of(&bytes), GOLDEN);
     }
 

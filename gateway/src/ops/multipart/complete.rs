@@ -147,7 +147,7 @@ impl Handler {
     ) -> Result<Option<AppliedEncryption>, S3Error> {
         match (&upload.attributes.encryption, &input.customer_key) {
             (Some(Encryption::CustomerKey { .. }), None) => Ok(None),
-            (Some(Encryption::Kms(stored)), None) => Ok(Some(kms::reported_encryption(stored))),
+            (Some(Encryption::Kms(stored)), None) => Ok(Some(kms::shown(stored))),
             (_, key) => Ok(self
                 .encryption_of_part(
                     upload,
@@ -155,7 +155,7 @@ impl Handler {
                     &Target::object(&input.bucket, &input.key, None),
                 )
                 .await?
-                .reported_encryption()),
+                .shown()),
         }
     }
 

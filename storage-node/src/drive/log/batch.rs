@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_types::FragmentHeader;
 
 use crate::disk::{Cache, DiskFile, PAGE};
-use crate::format::segment::{self, ALIGN, DriveLocation, FileNote, Tombstone};
+use crate::format::segment::{self, ALIGN, RecordOrigin, FileNote, Tombstone};
 
 /// A buffer of records that starts on a page boundary.
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl Batch {
     /// whole number of pages.
     pub(in crate::drive) fn add_put(
         &mut self,
-        origin: DriveLocation,
+        origin: RecordOrigin,
         header: &FragmentHeader,
         table: &[u64],
         payload: &[Bytes],
@@ -70,11 +70,11 @@ impl Batch {
         (self.len() - start) as u32
     }
 
-    pub(super) fn add_tombstone(&mut self, origin: DriveLocation, tombstone: &Tombstone) {
+    pub(super) fn add_tombstone(&mut self, origin: RecordOrigin, tombstone: &Tombstone) {
         self.add_head(|out| segment::encode_tombstone(out, origin, tombstone));
     }
 
-    pub(super) fn add_note(&mut self, origin: DriveLocation, note: &FileNote) {
+    pub(super) fn add_note(&mut self, origin: RecordOrigin, note: &FileNote) {
         self.add_head(|out| segment::encode_note(out, origin, note));
     }
 
