@@ -241,8 +241,8 @@ impl Visit<'_> {
                 if left[..len] != piece[..len] {
                     return Ok(false);
                 }
-                left.send_next(len);
-                piece.send_next(len);
+                left.advance(len);
+                piece.advance(len);
             }
         }
         Ok(true)

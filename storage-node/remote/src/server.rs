@@ -141,7 +141,7 @@ impl NodeApi {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
                 Ok(ResponseBody::json(
-                    &self.marks.read_json(&store, drive).await?,
+                    &self.marks.read(&store, drive).await?,
                 ))
             }
             (&Method::POST, ["drives", drive, "mark"]) => {

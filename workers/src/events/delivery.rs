@@ -411,16 +411,16 @@ impl<L: Log, T: Target> Delivery<L, T> {
         } else {
             self.status_cell.failed(&refusal.0, self.clock.now_ms());
         }
-        let Some(refusal_timeout) = self.window.refused(slot, now) else {
+        let Some(refusals) = self.window.refused(slot, now) else {
             return Ok(());
         };
         let accepts_others = self
             .last_accepted_at
-            .is_some_and(|taken| taken > refusal_timeout.since);
-        let has_timed_out = now.duration_since(refusal_timeout.since) >= self.refusal_timeout;
+            .is_some_and(|taken| taken > refusals.since);
+        let has_timed_out = now.duration_since(refusals.since) >= self.refusal_timeout;
         // Schedule a retry first, in case the event does not become a dead letter.
         self.window
-            .schedule_retry(slot, now + RETRY.pause(refusal_timeout.tries));
+            .schedule_retry(slot, now + RETRY.pause(refusals.tries));
         if has_timed_out && (is_poison || accepts_others) {
             self.store_dead_letter(slot, event, &refusal).await?;
         }

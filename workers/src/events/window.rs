@@ -314,16 +314,16 @@ mod tests {
         assert_eq!(window.done_to(), at(10), "a11 is not done");
         assert_eq!(take(&mut window, now), None);
 
-        let refusal_timeout = window.refused(a1, now).unwrap();
-        assert_eq!((refusal_timeout.tries, refusal_timeout.since), (1, now));
+        let refusals = window.refused(a1, now).unwrap();
+        assert_eq!((refusals.tries, refusals.since), (1, now));
         let later = now + Duration::from_secs(1);
         window.schedule_retry(a1, later);
         assert_eq!(window.next_at(), Some(later));
         assert_eq!(take(&mut window, now), None);
         let (again, body) = take(&mut window, later).unwrap();
         assert_eq!((again, body.as_str()), (a1, "a11"));
-        let refusal_timeout = window.refused(a1, later).unwrap();
-        assert_eq!((refusal_timeout.tries, refusal_timeout.since), (2, now));
+        let refusals = window.refused(a1, later).unwrap();
+        assert_eq!((refusals.tries, refusals.since), (2, now));
         assert_eq!(window.oldest().unwrap().at_ms, 11);
 
         window.done(a1, later);

@@ -253,7 +253,7 @@ impl KeySync<'_> {
         let Some(theirs) = theirs.filter(|it| is_upload && !it.is_delete_marker) else {
             return Ok(false);
         };
-        let (description, _) = self.source.unresolved(Method::HEAD, theirs).await?;
+        let (description, _) = self.source.open(Method::HEAD, theirs).await?;
         let (ours, lock) = (self.engine.labels_of(own).await?, description.lock);
         let now_ms = self.engine.metadata.now_ms();
         let retention = lock.retention.filter(|it| it.until_ms > now_ms);
@@ -269,7 +269,7 @@ impl KeySync<'_> {
         if own.is_delete_marker {
             return Ok(None);
         }
-        let (description, _) = self.source.unresolved(Method::HEAD, own).await?;
+        let (description, _) = self.source.open(Method::HEAD, own).await?;
         let theirs = description.seen_with(&own.etag);
         let ours = self.engine.labels_of(own).await?;
         let merged = labels::merge(None, &ours, &theirs, self.engine.metadata.now_ms());

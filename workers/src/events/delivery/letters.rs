@@ -158,11 +158,11 @@ impl<L: Log, T: Target> Delivery<L, T> {
             PostOutcome::Failing(refusal, wait) => {
                 self.breaker.failed(began, now, wait);
                 self.status_cell.failed(&refusal.0, self.clock.now_ms());
-                let refusal_timeout = self.letters.refused(cursor, now);
+                let refusals = self.letters.refused(cursor, now);
                 // Try events first, or a letter that always fails would keep them waiting.
                 let open_until = self.breaker.open_until.max(now);
-                self.letters.next_check_at = open_until + RETRY.pause(refusal_timeout.tries);
-                if now.duration_since(refusal_timeout.since) < self.refusal_timeout {
+                self.letters.next_check_at = open_until + RETRY.pause(refusals.tries);
+                if now.duration_since(refusals.since) < self.refusal_timeout {
                     return Ok(());
                 }
                 RetryOutcome::Refused { reason: refusal.0 }
