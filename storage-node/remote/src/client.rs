@@ -543,7 +543,7 @@ impl FragmentStore for RemoteStore {
         let link = self.link(drive)?;
         let request = link.send(Method::GET, &path, |_| {}, OutgoingBody::empty());
         let response = or_store_error(request.await, drive, id)?;
-        let described = described(id.clone(), response.headers());
+        let described = parse_header(id.clone(), response.headers());
         described.map_err(|failure| failure.into_store_error(drive, id))
     }
 

@@ -140,9 +140,7 @@ impl NodeApi {
             (&Method::GET, ["drives", drive, "mark"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                Ok(ResponseBody::json(
-                    &self.marks.read(&store, drive).await?,
-                ))
+                Ok(ResponseBody::json(&self.marks.read(&store, drive).await?))
             }
             (&Method::POST, ["drives", drive, "mark"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;

@@ -35,7 +35,7 @@ use super::{Core, SEGMENTS};
 use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
 use crate::format::segment::{
-    self, RecordOrigin, FileNote, Position, SegmentHead, Tombstone, Version,
+    self, FileNote, Position, RecordOrigin, SegmentHead, Tombstone, Version,
 };
 use crate::format::summary;
 use crate::staged::Staged;

@@ -526,13 +526,7 @@ mod tests {
             segment: 3,
             generation: 77,
         });
-        encode_put(
-            &mut bytes,
-            origin(),
-            &header(),
-            &[11, 22],
-            [&[5; 5000][..]],
-        );
+        encode_put(&mut bytes, origin(), &header(), &[11, 22], [&[5; 5000][..]]);
         let tombstone = Tombstone {
             id: header().id,
             horizon: origin().at,

@@ -282,11 +282,11 @@ mod tests {
             cycles: 3,
             before: Some(Pass {
                 began_ms: 1000,
-                marks: vec![add_mark(1100, 1), add_mark(1200, 2)],
+                marks: vec![mark(1100, 1), mark(1200, 2)],
             }),
             now: Pass {
                 began_ms: 2000,
-                marks: vec![add_mark(2100, 1)],
+                marks: vec![mark(2100, 1)],
             },
             after: Some(fragment(1)),
             is_done: false,

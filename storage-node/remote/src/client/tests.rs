@@ -195,13 +195,13 @@ async fn nobody_waits_for_a_node_that_has_fallen_silent() {
         address: listener.local_addr().unwrap().to_string().parse().unwrap(),
     };
     let link = Arc::new(Link::new(&member, &PeerIdentity::loopback_only()));
-    link.look().await;
+    link.poll().await;
     let waits = tokio::spawn({
         let link = Arc::clone(&link);
         async move { link.read_json::<NodeView>("node").await }
     });
     while !waits.is_finished() {
-        tokio::join!(link.look(), link.look());
+        tokio::join!(link.poll(), link.poll());
     }
     let error = waits.await.unwrap().unwrap_err().to_string();
     assert!(error.contains("has stopped responding"), "{error}");

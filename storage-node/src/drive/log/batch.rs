@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_types::FragmentHeader;
 
 use crate::disk::{Cache, DiskFile, PAGE};
-use crate::format::segment::{self, ALIGN, RecordOrigin, FileNote, Tombstone};
+use crate::format::segment::{self, ALIGN, FileNote, RecordOrigin, Tombstone};
 
 /// A buffer of records that starts on a page boundary.
 #[derive(Default)]
