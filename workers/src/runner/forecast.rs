@@ -50,26 +50,14 @@ mod tests {
         let mut forecast = Forecast::default();
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
-        assert_eq!(forecast.estimate_at(estimate_at(0), advance(0)), None);
+        assert_eq!(forecast.estimate_at(at(0), advance(0)), None);
         let minutes = |count: u64| Some(Duration::from_secs(60 * count));
-        assert_eq!(
-            forecast.estimate_at(estimate_at(60), advance(100)),
-            minutes(2)
-        );
-        assert_eq!(
-            forecast.estimate_at(estimate_at(120), advance(200)),
-            minutes(1)
-        );
-        assert_eq!(
-            forecast.estimate_at(estimate_at(130), advance(300)),
-            minutes(0)
-        );
+        assert_eq!(forecast.estimate_at(at(60), advance(100)), minutes(2));
+        assert_eq!(forecast.estimate_at(at(120), advance(200)), minutes(1));
+        assert_eq!(forecast.estimate_at(at(130), advance(300)), minutes(0));
         // The next job starts with a fresh estimate. A resumed job does not count its earlier
         // progress.
-        assert_eq!(forecast.estimate_at(estimate_at(500), advance(150)), None);
-        assert_eq!(
-            forecast.estimate_at(estimate_at(560), advance(200)),
-            minutes(2)
-        );
+        assert_eq!(forecast.estimate_at(at(500), advance(150)), None);
+        assert_eq!(forecast.estimate_at(at(560), advance(200)), minutes(2));
     }
 }
