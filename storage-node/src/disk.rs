@@ -9,7 +9,7 @@
 //! builds them, and they never contain input from a client or peer.
 
 mod direct;
-mod look;
+mod read_only;
 mod real;
 #[cfg(feature = "testing")]
 mod sim;
@@ -25,7 +25,7 @@ use bytes::Bytes;
 use holdfast_types::Buffer;
 use serde::{Deserialize, Serialize};
 
-pub use look::ReadOnlyDisk;
+pub use read_only::ReadOnlyDisk;
 pub use real::RealDisk;
 #[cfg(feature = "testing")]
 pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival, Transfers};
@@ -46,7 +46,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn attach(&self) -> io::Result<Arc<dyn Volume>>;
 
     /// Returns a human-readable description of the location.
-    fn place(&self) -> String;
+    fn location(&self) -> String;
 }
 
 /// The open directory of a drive.

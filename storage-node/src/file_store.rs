@@ -1,14 +1,14 @@
 //! A file store on each drive for other components, such as the metadata journal, with one folder
 //! per purpose.
 //!
-//! The contents are opaque to this crate. The files are created like all files on a drive (staged,
-//! synced, renamed, folder synced) and may then be appended to. Failures affect the drive's state
-//! as they do for fragments. The files may use a full drive's reserve, because nothing could be
-//! deleted without them.
+//! The contents are opaque to this crate. The files are created like all files on a drive (written
+//! under a temporary name, synced, renamed, folder synced) and may then be appended to. Failures
+//! affect the drive's state as they do for fragments. The files may use the free space that a full
+//! drive keeps in reserve, because nothing could be deleted without them.
 //!
-//! A [`DriveFileStore`] belongs to a drive of an open store. [`ReadOnlyFileStore`] reads a drive that is not
-//! open, before a store exists. Both read with a timeout (see `limited`), so a hung disk causes an
-//! error.
+//! A [`DriveFileStore`] belongs to a drive of an open store. [`ReadOnlyFileStore`] reads a drive
+//! that is not open, before a store exists. Both read with a timeout (see `limited`), so a hung
+//! disk causes an error.
 
 mod files;
 mod limited;
@@ -28,7 +28,7 @@ use crate::staged::{PublishError, Staged};
 use crate::timeouts;
 use crate::zero_fill::ZeroFill;
 pub use files::AsyncFileStore;
-use limited::{LimitedRead, ask};
+use limited::{LimitedRead, with_timeout};
 
 /// The folders of a drive's file store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,8 @@ pub enum FileStoreFolder {
     Metadata,
     /// `backups/`: the manifests that locate metadata backups.
     Backups,
-    /// `fence/`: the drive's mark, and the lease under which a storage node last wrote to it.
+    /// `fence/`: the drive's mark (its rollback counter), and the lease under which a storage node
+    /// last wrote to it.
     Fence,
     /// `journal/`: the journal of a PostgreSQL database.
     Journal,
@@ -63,7 +64,7 @@ pub(crate) struct DriveFileStore {
 /// The files in one folder of a drive that is not open.
 pub struct ReadOnlyFileStore {
     identity: DriveIdentity,
-    place: String,
+    location: String,
     volume: Arc<dyn Volume>,
     folder: FileStoreFolder,
 }
@@ -71,7 +72,7 @@ pub struct ReadOnlyFileStore {
 /// An open file that is read without a timeout.
 struct OpenFile {
     file: Arc<dyn DiskFile>,
-    whose: Option<Arc<Core>>,
+    core: Option<Arc<Core>>,
     path: String,
 }
 
@@ -104,9 +105,9 @@ impl DriveFileStore {
 
     /// Durably renames a file. Fails if the new name exists.
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let core = self.drive.core_to_write().map_err(unavailable)?;
         let (from, to) = (path(self.folder, from)?, path(self.folder, to)?);
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         let renamed = core.tree().volume.rename_no_replace(&from, &to);
         renamed
             .during(Op::Rename, &to)
@@ -122,18 +123,20 @@ impl FileStore for DriveFileStore {
 
     /// A full drive still accepts these files.
     fn is_writable(&self) -> bool {
-        self.drive.core_to_keep().is_ok()
+        self.drive.core_to_write().is_ok()
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let shelf = Self::new(Arc::clone(&self.drive), self.folder);
-        ask(&self.drive.place(), move || shelf.list_without_limit())
+        let file_store = Self::new(Arc::clone(&self.drive), self.folder);
+        with_timeout(&self.drive.location(), move || {
+            file_store.list_without_limit()
+        })
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
-        let (drive, place) = (Arc::clone(&self.drive), self.drive.place());
-        let file = ask(&place, move || {
+        let (drive, location) = (Arc::clone(&self.drive), self.drive.location());
+        let file = with_timeout(&location, move || {
             let core = drive.core_to_read().map_err(unavailable)?;
             let file = core.tree().volume.open(&path);
             let file = file
@@ -141,17 +144,17 @@ impl FileStore for DriveFileStore {
                 .map_err(|failure| core.fail_io(failure))?;
             Ok(OpenFile {
                 file,
-                whose: Some(core),
+                core: Some(core),
                 path,
             })
         })?;
-        Ok(Box::new(LimitedRead::new(file, place)))
+        Ok(Box::new(LimitedRead::new(file, location)))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
-        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let core = self.drive.core_to_write().map_err(unavailable)?;
         let staged = {
-            let _here = core.enter_io()?;
+            let _guard = core.enter_io()?;
             Staged::create(core.tree(), self.folder.name())
                 .map_err(|failure| core.fail_io(failure))?
         };
@@ -165,9 +168,9 @@ impl FileStore for DriveFileStore {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let core = self.drive.core_to_write().map_err(unavailable)?;
         path(self.folder, name)?;
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         let removed = core.tree().remove(self.folder.name(), name);
         removed.map_err(|failure| core.fail_io(failure))
     }
@@ -182,9 +185,9 @@ impl ReadOnlyFileStore {
     /// [`read_identity`]: crate::read_identity
     pub fn at(path: &Path, folder: FileStoreFolder) -> Result<Self, IdentityError> {
         let disk = RealDisk::new(path);
-        let place = disk.place();
-        timeouts::within_limit(&place, move || Self::on(&disk, folder))
-            .unwrap_or_else(|source| Err(IdentityError::Io { place, source }))
+        let location = disk.location();
+        timeouts::within_limit(&location, move || Self::on(&disk, folder))
+            .unwrap_or_else(|source| Err(IdentityError::Io { location, source }))
     }
 
     /// Like `at`, but for any `Disk` and without a timeout.
@@ -192,12 +195,12 @@ impl ReadOnlyFileStore {
     /// # Errors
     /// See [`IdentityError`].
     pub fn on(disk: &dyn Disk, folder: FileStoreFolder) -> Result<Self, IdentityError> {
-        let place = disk.place();
-        let volume = identity::attach(disk, &place)?;
-        let identity = identity::read_from(&*volume, &place)?;
+        let location = disk.location();
+        let volume = identity::attach(disk, &location)?;
+        let identity = identity::read_from(&*volume, &location)?;
         Ok(Self {
             identity,
-            place,
+            location,
             volume,
             folder,
         })
@@ -213,7 +216,10 @@ impl ReadOnlyFileStore {
     ///
     /// # Errors
     /// If `folder` can't be listed. A missing folder has no drives and is not an error.
-    pub fn below(folder: &Path, kept: FileStoreFolder) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
+    pub fn below(
+        folder: &Path,
+        subfolder: FileStoreFolder,
+    ) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
@@ -223,33 +229,33 @@ impl ReadOnlyFileStore {
             .map(|entry| Ok(entry?.path()))
             .collect::<io::Result<Vec<PathBuf>>>()?;
         // Open all drives in parallel, so that several hung disks cost only one timeout.
-        let looked = std::thread::scope(|scope| {
-            let looks: Vec<_> = paths
+        let results = std::thread::scope(|scope| {
+            let threads: Vec<_> = paths
                 .iter()
-                .map(|path| scope.spawn(move || Self::at(path, kept)))
+                .map(|path| scope.spawn(move || Self::at(path, subfolder)))
                 .collect();
-            looks
+            threads
                 .into_iter()
-                .map(|look| look.join())
+                .map(|thread| thread.join())
                 .collect::<Vec<_>>()
         });
-        let (mut shelves, mut silent) = (Vec::new(), Vec::new());
-        for (path, looked) in paths.into_iter().zip(looked) {
-            match looked {
-                Ok(Ok(shelf)) => shelves.push(shelf),
+        let (mut file_stores, mut unresponsive) = (Vec::new(), Vec::new());
+        for (path, results) in paths.into_iter().zip(results) {
+            match results {
+                Ok(Ok(file_store)) => file_stores.push(file_store),
                 Ok(Err(IdentityError::Io { source, .. }))
                     if source.kind() == io::ErrorKind::TimedOut =>
                 {
-                    silent.push(path);
+                    unresponsive.push(path);
                 }
                 Ok(Err(_)) => {}
                 Err(_) => {
-                    let what = format!("checking {} panicked", path.display());
-                    return Err(io::Error::other(what));
+                    let message = format!("checking {} panicked", path.display());
+                    return Err(io::Error::other(message));
                 }
             }
         }
-        Ok((shelves, silent))
+        Ok((file_stores, unresponsive))
     }
 }
 
@@ -264,20 +270,22 @@ impl FileStore for ReadOnlyFileStore {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let (volume, folder) = (Arc::clone(&self.volume), self.folder);
-        ask(&self.place, move || list(&*volume, folder).map_err(plain))
+        with_timeout(&self.location, move || {
+            list(&*volume, folder).map_err(to_io_error)
+        })
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
         let volume = Arc::clone(&self.volume);
-        let file = ask(&self.place, move || {
+        let file = with_timeout(&self.location, move || {
             Ok(OpenFile {
                 file: volume.open(&path)?,
-                whose: None,
+                core: None,
                 path,
             })
         })?;
-        Ok(Box::new(LimitedRead::new(file, self.place.clone())))
+        Ok(Box::new(LimitedRead::new(file, self.location.clone())))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
@@ -293,9 +301,9 @@ impl OpenFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let read = self.file.read_at(buffer, offset);
         read.during(Op::Read, &self.path)
-            .map_err(|failure| match &self.whose {
+            .map_err(|failure| match &self.core {
                 Some(core) => core.fail_io(failure),
-                None => plain(failure),
+                None => to_io_error(failure),
             })
     }
 
@@ -339,9 +347,9 @@ impl FileWriter for NewFile {
     fn publish(&mut self, name: &str) -> io::Result<()> {
         let target = path(self.folder, name)?;
         let core = Arc::clone(&self.core);
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         let State::Staged(staged) = std::mem::replace(&mut self.state, State::Broken) else {
-            return Err(plain(broken(&self.path)));
+            return Err(to_io_error(broken(&self.path)));
         };
         match staged.publish(self.folder.name(), name) {
             Ok(file) => {
@@ -363,7 +371,7 @@ impl NewFile {
         core: &Core,
         step: impl FnOnce(&mut State) -> Result<(), Failure>,
     ) -> io::Result<()> {
-        let _here = core.enter_io()?;
+        let _guard = core.enter_io()?;
         step(&mut self.state).map_err(|failure| {
             self.state = State::Broken;
             core.fail_io(failure)
@@ -377,7 +385,7 @@ impl Drop for NewFile {
         // async worker threads.
         let state = std::mem::replace(&mut self.state, State::Broken);
         let may_hang = match state {
-            State::Staged(_) => self.core.is_waited_for(),
+            State::Staged(_) => self.core.has_slow_call(),
             State::Published(..) => true,
             State::Broken => false,
         };
@@ -418,7 +426,7 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "the drive is open read-only")
 }
 
-fn plain(failure: Failure) -> io::Error {
+fn to_io_error(failure: Failure) -> io::Error {
     io::Error::new(failure.kind(), failure)
 }
 
@@ -429,11 +437,11 @@ fn unavailable(error: StoreError) -> io::Error {
 /// Helpers that give the file store `io::Error` results.
 impl Core {
     fn fail_io(&self, failure: Failure) -> io::Error {
-        self.note_failure(&failure);
-        plain(failure)
+        self.record_failure(&failure);
+        to_io_error(failure)
     }
 
     fn enter_io(&self) -> io::Result<impl Drop + use<'_>> {
-        self.enter_here().map_err(unavailable)
+        self.enter_guard().map_err(unavailable)
     }
 }

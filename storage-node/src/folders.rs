@@ -9,8 +9,8 @@
 mod disks;
 mod file_systems;
 pub(crate) mod find;
+mod locator;
 mod new_drive;
-mod whereabouts;
 
 use std::fs;
 use std::io;
@@ -24,8 +24,8 @@ use crate::timeouts::within_limit;
 pub use disks::{DiskId, disk_of};
 pub use file_systems::FileSystems;
 pub use find::{FindError, LastServed, find, identities, refuse_twins};
+pub use locator::DriveLocator;
 pub use new_drive::{NewDrive, NewDriveError};
-pub use whereabouts::DriveLocator;
 
 /// The subfolder of the data folder that contains the drives.
 pub const DRIVES: &str = "drives";
@@ -45,9 +45,9 @@ pub struct FoundDrive {
 /// `TimedOut` if the disk does not respond.
 pub fn look<T: Send + 'static>(
     root: &Path,
-    look: impl FnOnce() -> T + Send + 'static,
+    access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    within_limit(&root.display().to_string(), look)
+    within_limit(&root.display().to_string(), access)
 }
 
 /// Returns the paths in a folder, or an empty list if it can't be listed.
@@ -69,7 +69,7 @@ type FolderId = (u64, u64);
 
 /// Returns the folder's [`FolderId`], or `None` if it is inaccessible.
 fn folder_id(path: &Path) -> Option<FolderId> {
-    let asked = path.to_owned();
-    let found = look(path, move || fs::metadata(asked)).ok()?.ok()?;
+    let target = path.to_owned();
+    let found = look(path, move || fs::metadata(target)).ok()?.ok()?;
     Some((found.dev(), found.ino()))
 }

@@ -50,40 +50,40 @@ pub struct DriveIdentity {
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// There is no folder: the drive is missing.
-    #[error("{place} does not exist")]
+    #[error("{location} does not exist")]
     NoFolder {
         /// The folder.
-        place: String,
+        location: String,
     },
     /// The folder has no identity file: the drive was wiped, never formatted, or is not mounted.
     #[error(
-        "{place} has no `holdfast-drive` file: the drive is not mounted, was wiped or never formatted"
+        "{location} has no `holdfast-drive` file: the drive is not mounted, was wiped or never formatted"
     )]
     NotFormatted {
         /// The folder.
-        place: String,
+        location: String,
     },
     /// A newer release wrote the identity file, so Holdfast must be upgraded.
-    #[error("{place} has format version {version}; this program reads up to {VERSION}")]
+    #[error("{location} has format version {version}; this program reads up to {VERSION}")]
     Newer {
         /// The folder.
-        place: String,
+        location: String,
         /// The version that was found.
         version: u32,
     },
     /// The identity file is damaged.
-    #[error("{place} has a damaged identity file: {what}")]
+    #[error("{location} has a damaged identity file: {what}")]
     Damaged {
         /// The folder.
-        place: String,
+        location: String,
         /// The check that failed.
         what: &'static str,
     },
     /// The disk failed.
-    #[error("{place}: {source}")]
+    #[error("{location}: {source}")]
     Io {
         /// The folder.
-        place: String,
+        location: String,
         /// The I/O error.
         source: io::Error,
     },
@@ -158,7 +158,7 @@ pub fn format_drive(path: &Path, cluster: ClusterId, drive: DriveId) -> Result<(
 /// # Errors
 /// `AlreadyFormatted`, `NotEmpty`, `Io`.
 pub fn format_disk(disk: &dyn Disk, identity: DriveIdentity) -> Result<(), FormatError> {
-    let path = PathBuf::from(disk.place());
+    let path = PathBuf::from(disk.location());
     match disk.attach() {
         Ok(volume) => format_volume(volume, &path, identity),
         Err(source) => Err(FormatError::Io { path, source }),
@@ -185,13 +185,13 @@ pub fn check_formattable(path: &Path) -> Result<(), FormatError> {
 /// See [`IdentityError`].
 pub fn read_identity(path: &Path) -> Result<DriveIdentity, IdentityError> {
     let disk = RealDisk::new(path);
-    let place = disk.place();
+    let location = disk.location();
     let read = {
-        let place = place.clone();
-        move || read_from(&*attach(&disk, &place)?, &place)
+        let location = location.clone();
+        move || read_from(&*attach(&disk, &location)?, &location)
     };
-    timeouts::within_limit(&place, read)
-        .unwrap_or_else(|source| Err(IdentityError::Io { place, source }))
+    timeouts::within_limit(&location, read)
+        .unwrap_or_else(|source| Err(IdentityError::Io { location, source }))
 }
 
 /// `path` is for messages only.
@@ -260,35 +260,38 @@ fn refuse_unless_empty(volume: &dyn Volume, path: &Path) -> Result<(), FormatErr
     Ok(())
 }
 
-pub(crate) fn attach(disk: &dyn Disk, place: &str) -> Result<Arc<dyn Volume>, IdentityError> {
+pub(crate) fn attach(disk: &dyn Disk, location: &str) -> Result<Arc<dyn Volume>, IdentityError> {
     disk.attach().map_err(|source| match source.kind() {
         io::ErrorKind::NotFound => IdentityError::NoFolder {
-            place: place.to_owned(),
+            location: location.to_owned(),
         },
         _ => IdentityError::Io {
-            place: place.to_owned(),
+            location: location.to_owned(),
             source,
         },
     })
 }
 
-pub(crate) fn read_from(volume: &dyn Volume, place: &str) -> Result<DriveIdentity, IdentityError> {
+pub(crate) fn read_from(
+    volume: &dyn Volume,
+    location: &str,
+) -> Result<DriveIdentity, IdentityError> {
     let bytes = read_file(volume).map_err(|failure| match failure.kind() {
         io::ErrorKind::NotFound => IdentityError::NotFormatted {
-            place: place.to_owned(),
+            location: location.to_owned(),
         },
         _ => IdentityError::Io {
-            place: place.to_owned(),
+            location: location.to_owned(),
             source: io::Error::new(failure.kind(), failure),
         },
     })?;
     decode(&bytes).map_err(|bad| match bad {
-        Bad::Newer(version) => IdentityError::Newer {
-            place: place.to_owned(),
+        DecodeError::Newer(version) => IdentityError::Newer {
+            location: location.to_owned(),
             version,
         },
-        Bad::Damaged(what) => IdentityError::Damaged {
-            place: place.to_owned(),
+        DecodeError::Damaged(what) => IdentityError::Damaged {
+            location: location.to_owned(),
             what,
         },
     })
@@ -321,52 +324,54 @@ fn encode(identity: DriveIdentity) -> String {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Bad {
+enum DecodeError {
     Newer(u32),
     Damaged(&'static str),
 }
 
-fn decode(bytes: &[u8]) -> Result<DriveIdentity, Bad> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Bad::Damaged("it is not text"))?;
+fn decode(bytes: &[u8]) -> Result<DriveIdentity, DecodeError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| DecodeError::Damaged("it is not text"))?;
     // The checksum is last in every version and is checked first, so that a damaged version number
     // is never reported as a newer format.
     let (body, checksum) = text
         .rsplit_once("checksum ")
-        .ok_or(Bad::Damaged("it has no checksum"))?;
+        .ok_or(DecodeError::Damaged("it has no checksum"))?;
     if checksum != format!("{:016x}\n", checksum::of(body.as_bytes())) {
-        return Err(Bad::Damaged("its checksum does not match"));
+        return Err(DecodeError::Damaged("its checksum does not match"));
     }
     let mut lines = body.lines();
     if lines.next() != Some(MAGIC) {
-        return Err(Bad::Damaged("it does not begin with `holdfast-drive`"));
+        return Err(DecodeError::Damaged(
+            "it does not begin with `holdfast-drive`",
+        ));
     }
     let version = field(&mut lines, "version ")?;
     match version.parse() {
         Ok(VERSION) => v1::decode(&mut lines),
-        Ok(newer) if newer > VERSION => Err(Bad::Newer(newer)),
-        _ => Err(Bad::Damaged("its version is invalid")),
+        Ok(newer) if newer > VERSION => Err(DecodeError::Newer(newer)),
+        _ => Err(DecodeError::Damaged("its version is invalid")),
     }
 }
 
-fn field<'t>(lines: &mut std::str::Lines<'t>, name: &str) -> Result<&'t str, Bad> {
+fn field<'t>(lines: &mut std::str::Lines<'t>, name: &str) -> Result<&'t str, DecodeError> {
     lines
         .next()
         .and_then(|line| line.strip_prefix(name))
-        .ok_or(Bad::Damaged("a line is missing or out of order"))
+        .ok_or(DecodeError::Damaged("a line is missing or out of order"))
 }
 
 mod v1 {
     //! The first format: `cluster` and `drive`, one line each.
 
-    use super::{Bad, DriveIdentity, field};
+    use super::{DecodeError, DriveIdentity, field};
 
-    pub(super) fn decode(lines: &mut std::str::Lines<'_>) -> Result<DriveIdentity, Bad> {
-        let id = |_| Bad::Damaged("it contains an invalid id");
+    pub(super) fn decode(lines: &mut std::str::Lines<'_>) -> Result<DriveIdentity, DecodeError> {
+        let id = |_| DecodeError::Damaged("it contains an invalid id");
         let cluster = field(lines, "cluster ")?.parse().map_err(id)?;
         let drive = field(lines, "drive ")?.parse().map_err(id)?;
         match lines.next() {
             None => Ok(DriveIdentity { cluster, drive }),
-            Some(_) => Err(Bad::Damaged("it has an extra line")),
+            Some(_) => Err(DecodeError::Damaged("it has an extra line")),
         }
     }
 }
@@ -393,7 +398,7 @@ mod tests {
             let mut damaged = text.clone().into_bytes();
             damaged[at] ^= 1;
             assert!(
-                matches!(decode(&damaged), Err(Bad::Damaged(_))),
+                matches!(decode(&damaged), Err(DecodeError::Damaged(_))),
                 "byte {at}"
             );
             assert!(decode(&text.as_bytes()[..at]).is_err(), "cut at {at}");
@@ -416,7 +421,7 @@ mod tests {
     fn a_newer_format_says_so() {
         let body = "holdfast-drive\nversion 2\nsomething new\n";
         let text = format!("{body}checksum {:016x}\n", checksum::of(body.as_bytes()));
-        assert_eq!(decode(text.as_bytes()), Err(Bad::Newer(2)));
+        assert_eq!(decode(text.as_bytes()), Err(DecodeError::Newer(2)));
     }
 
     #[test]

@@ -1,12 +1,13 @@
-//! Copies pending blobs into a region: see [`holdfast_metadata::regions`].
+//! The worker that copies blobs from other regions into its own. A write records a *pending copy*
+//! for each region that lacks its blob: see [`holdfast_metadata::regions`].
 //!
 //! The destination region pulls each blob. The bytes that objects use cross the link once and are
 //! encoded at the destination. If the worker is killed at any point, the pending copy remains in
-//! the database, and the fragments already written are recorded as strays.
+//! the database, and the fragments already written are deleted later.
 //!
-//! Each source region has its own [lanes](lane), so a slow, throttled or offline source delays no
-//! other. One worker of the region holds the lease and [offers] the other workers the copies that
-//! exceed its own bandwidth.
+//! Each source region has its own [lanes](lane) (queues with their own concurrency limits), so a
+//! slow, throttled or offline source delays no other. One worker of the region holds the lease and
+//! [offers] the other workers the copies that exceed its own bandwidth.
 
 mod backfill;
 mod batch;
@@ -34,7 +35,7 @@ use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::repair::move_tasks::COPY_WORKER;
 use tokio_util::sync::CancellationToken;
 
-use self::backfill::Search;
+use self::backfill::Backfill;
 use self::copy_blob::Copied;
 use self::demand::Demand;
 pub use self::helper::CopyHelper;
@@ -43,7 +44,7 @@ use crate::worker::{Progress, WorkError, Worker};
 
 /// Copy statistics since the process started.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Done {
+struct CopyStats {
     blobs: u64,
     /// Total size of the copied blobs, which equals the bytes transferred over the link.
     bytes: u64,
@@ -53,17 +54,17 @@ struct Done {
     last_failure: Option<String>,
 }
 
-impl Done {
+impl CopyStats {
     fn count(&mut self, copied: Copied) {
         match copied {
-            Copied::Whole { bytes } => {
+            Copied::Complete { bytes } => {
                 self.blobs += 1;
                 self.bytes += bytes;
             }
-            Copied::Needless | Copied::Suspended => {}
-            Copied::Not(why) | Copied::Discarded(why) => {
+            Copied::NotNeeded | Copied::Suspended => {}
+            Copied::Failed(reason) | Copied::Discarded(reason) => {
                 self.failed += 1;
-                self.last_failure = Some(why);
+                self.last_failure = Some(reason);
             }
         }
     }
@@ -72,7 +73,7 @@ impl Done {
         let (blobs, mib, failed) = (self.blobs, self.bytes >> 20, self.failed);
         let counts = format!("{blobs} blobs ({mib} MiB) copied {state}, {failed} attempts failed");
         match &self.last_failure {
-            Some(why) => format!("{counts}; last failure: {why}"),
+            Some(reason) => format!("{counts}; last failure: {reason}"),
             None => counts,
         }
     }
@@ -82,10 +83,10 @@ impl Done {
 pub struct Copier {
     metadata: Metadata,
     blobs: Blobs,
-    search: Search,
+    backfill: Backfill,
     demand: Demand,
     transfers: Transfers,
-    done: Done,
+    stats: CopyStats,
 }
 
 impl Copier {
@@ -95,14 +96,14 @@ impl Copier {
         Self {
             metadata,
             blobs: blobs.for_region_copies(),
-            search: Search::default(),
+            backfill: Backfill::default(),
             demand: Demand::default(),
             transfers: Transfers::default(),
-            done: Done::default(),
+            stats: CopyStats::default(),
         }
     }
 
-    /// Sets how often the worker polls for pins and read reports.
+    /// Sets how often the worker polls for pinned prefixes and for the gateways' reports of reads.
     #[must_use]
     pub const fn with_demand_interval(mut self, interval: Duration) -> Self {
         self.demand.interval = Some(interval);
@@ -133,13 +134,13 @@ impl Worker for Copier {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let was_idle = self.transfers.under_way() == 0;
+        let was_idle = self.transfers.in_progress() == 0;
         let queued = CancellationToken::new();
         let queue = async {
-            let searched = self.search.step(&self.metadata).await;
-            let demanded = self.demand.step(&self.metadata, &self.blobs).await;
+            let backfilled = self.backfill.step(&self.metadata).await;
+            let demand_result = self.demand.step(&self.metadata, &self.blobs).await;
             queued.cancel();
-            (searched, demanded)
+            (backfilled, demand_result)
         };
         // Queueing takes seconds if the database is remote, so keep refilling the lanes meanwhile.
         let copy = async {
@@ -150,7 +151,7 @@ impl Worker for Copier {
                 let was_queued = queued.is_cancelled();
                 let step = self
                     .transfers
-                    .step(&self.metadata, &self.blobs, &mut self.done);
+                    .step(&self.metadata, &self.blobs, &mut self.stats);
                 match step.await {
                     Ok(Progress::Busy) if !queued.is_cancelled() => {}
                     Ok(Progress::Idle) if !was_queued => queued.cancelled().await,
@@ -158,16 +159,18 @@ impl Worker for Copier {
                 }
             }
         };
-        let ((searched, demanded), copied) = tokio::join!(queue, copy);
-        if let Err(error) = searched {
+        let ((backfilled, demand_result), copied) = tokio::join!(queue, copy);
+        if let Err(error) = backfilled {
             // Copies that are already queued need not wait for the backfill.
-            self.done.last_failure = Some(format!("backfill of older objects failed: {error}"));
+            self.stats.last_failure = Some(format!("backfill of older objects failed: {error}"));
         }
-        if let Err(error) = demanded {
-            self.done.last_failure = Some(format!("can't update the copies on demand: {error}"));
+        if let Err(error) = demand_result {
+            self.stats.last_failure = Some(format!("can't update the copies on demand: {error}"));
         }
         Ok(match copied? {
-            Progress::Idle if !self.search.goes_on() && !self.demand.has_more() => Progress::Idle,
+            Progress::Idle if !self.backfill.has_more() && !self.demand.has_more() => {
+                Progress::Idle
+            }
             _ => Progress::Busy,
         })
     }
@@ -189,20 +192,20 @@ impl Worker for Copier {
     fn doing(&self) -> String {
         if self.transfers.pause().is_set() {
             // Copies that finish during the pause are counted after it.
-            return self.done.describe("to this region before the pause");
+            return self.stats.describe("to this region before the pause");
         }
         let offered = self.transfers.offered();
         let mut state = format!(
             "to this region, {} in progress",
-            self.transfers.under_way() - offered
+            self.transfers.in_progress() - offered
         );
         if offered > 0 {
             state += &format!(", {offered} offered to other workers");
         }
-        if self.search.goes_on() {
+        if self.backfill.has_more() {
             state += ", backfilling older objects";
         }
-        self.done.describe(&state)
+        self.stats.describe(&state)
     }
 }
 

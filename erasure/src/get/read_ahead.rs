@@ -1,5 +1,8 @@
 //! Decides how many stripes are read together as a run, how far to read ahead, and how much memory
 //! that needs.
+//!
+//! A *call* is one read request to a drive. Calls to *far* (high-latency) drives share a *route*,
+//! whose *window* limits their bytes in flight (`congestion.rs`).
 
 use std::ops::Range;
 
@@ -51,7 +54,7 @@ const MIN_FAR_BYTES: u64 = 3 * Layout::DEFAULT_BLOCK_LEN as u64 / 2;
 
 /// The number of runs that a reader has not finished, and their remaining bytes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Ahead {
+pub(super) struct PendingRuns {
     pub(super) runs: usize,
     pub(super) bytes: u64,
 }

@@ -1,6 +1,8 @@
-//! The actions that each operation needs, and on which resource.
+//! The IAM actions that each operation needs, and on which resource.
 //!
 //! The match in [`rule`] is exhaustive, so a new operation does not compile until it has an action.
+//!
+//! A *past state* is a bucket as of a snapshot or an earlier time.
 
 use holdfast_s3::header;
 use holdfast_s3::op::OperationKind;
@@ -134,7 +136,7 @@ const fn rule(kind: OperationKind) -> Rule {
 
 impl Need {
     /// Returns the additional action that this one needs on a past state.
-    pub(super) const fn of_history(self) -> Self {
+    pub(super) const fn on_past_state(self) -> Self {
         Self {
             action: READ_HISTORY,
             ..self

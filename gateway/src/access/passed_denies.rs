@@ -1,5 +1,12 @@
 //! Finds stored replication rules, notification rules and forks that may bypass a Deny statement,
-//! for the status report. Replication is held back only for keys that the rule's author is
+//! for `holdfast admin status`.
+//!
+//! A rule is authorized when it is saved, so a Deny that is added later does not stop it by itself.
+//! Its *author* is the user, role or account that saved it, and is unknown for rules from older
+//! releases. A *fork* is a writable clone of a *base* bucket. Forks from older releases did not
+//! inherit the base's Deny statements.
+//!
+//! This module only reports. `held_back` stops the replication of keys that the author is
 //! definitely denied.
 
 use std::net::IpAddr;
@@ -46,11 +53,11 @@ pub async fn passed_denies(metadata: Metadata) -> Result<BypassedDenies> {
         metadata,
         policies: OnceCell::new(),
     };
-    let mut passed = BypassedDenies::default();
+    let mut bypassed = BypassedDenies::default();
     for route in scan.metadata.routes(None).await? {
         if let Some(deny) = scan.route(&route).await? {
             let (bucket, destination) = (&route.name, &route.plan.destination);
-            passed.rules.push(format!(
+            bypassed.rules.push(format!(
                 "replication of bucket {bucket} to {destination} {deny}"
             ));
         }
@@ -59,7 +66,7 @@ pub async fn passed_denies(metadata: Metadata) -> Result<BypassedDenies> {
         for rule in &it.rules {
             if let Some(deny) = scan.notification(&it.bucket_name, rule).await? {
                 let (bucket, webhook) = (&it.bucket_name, &rule.webhook);
-                passed.notifications.push(format!(
+                bypassed.notifications.push(format!(
                     "bucket {bucket} sends keys to webhook {webhook} for {deny}"
                 ));
             }
@@ -70,12 +77,12 @@ pub async fn passed_denies(metadata: Metadata) -> Result<BypassedDenies> {
         let forks = scan.metadata.forks(&after, FORKS_PER_READ).await?;
         for fork in forks.iter().filter(|it| it.denies.is_none()) {
             if let Some(base) = &fork.base {
-                passed.forks.extend(scan.fork(&fork.bucket, base).await?);
+                bypassed.forks.extend(scan.fork(&fork.bucket, base).await?);
             }
         }
         match forks.get(FORKS_PER_READ - 1) {
             Some(last) => after.clone_from(&last.bucket),
-            None => return Ok(passed),
+            None => return Ok(bypassed),
         }
     }
 }
@@ -151,14 +158,14 @@ impl Scan {
     }
 
     async fn route_of_unknown_author(&self, rights: &RouteRights<'_>) -> Result<Option<String>> {
-        let own = self.policies_of(rights.source.bucket.owner).await?;
+        let account_policies = self.policies_of(rights.source.bucket.owner).await?;
         let connection = AnyConnection {
             is_server_copy: true,
             address: None,
         };
         Ok(rights.uses().find_map(|used| {
-            let of_bucket = used.bucket.and_then(bucket_policy);
-            of_bucket.iter().chain(&own).find_map(|(name, policy)| {
+            let bucket_deny = used.bucket.and_then(bucket_policy);
+            bucket_deny.iter().chain(&account_policies).find_map(|(name, policy)| {
                 let denies = policy.possible_denies(
                     used.action,
                     &used.resource,
@@ -209,10 +216,10 @@ impl Scan {
                     .then(|| format!("{author}, but {}", it.explanation()))
             }));
         }
-        Ok(policies.iter().find_map(|(place, policy)| {
+        Ok(policies.iter().find_map(|(source, policy)| {
             let denies = policy.possible_denies(LIST_BUCKET, &arn::bucket(name), &listing);
             Some(format!(
-                "an unknown author, whom Statement[{}] of {place} may deny {LIST_BUCKET}",
+                "an unknown author, whom Statement[{}] of {source} may deny {LIST_BUCKET}",
                 denies.first()?
             ))
         }))
@@ -222,7 +229,7 @@ impl Scan {
         let Some(context) = self.bucket(base).await? else {
             return Ok(None);
         };
-        let own = self.policies_of(context.bucket.owner).await?;
+        let account_policies = self.policies_of(context.bucket.owner).await?;
         let connection = AnyConnection {
             is_server_copy: false,
             address: None,
@@ -237,10 +244,10 @@ impl Scan {
                 .map(|(action, resource)| policy.possible_denies(action, &resource, &connection))
                 .concat()
         };
-        let of_bucket = bucket_policy(&context)
+        let bucket_deny = bucket_policy(&context)
             .and_then(|(name, policy)| Some((name, *denies(policy, base).first()?)));
-        let found = of_bucket.or_else(|| {
-            own.into_iter().find_map(|(name, policy)| {
+        let found = bucket_deny.or_else(|| {
+            account_policies.into_iter().find_map(|(name, policy)| {
                 let in_fork = denies(policy, fork);
                 Some((
                     name,
@@ -270,22 +277,22 @@ impl Scan {
             .policies
             .get_or_try_init(|| self.read_policies())
             .await?;
-        let own = all.iter().filter(|it| it.0 == account);
-        Ok(own
+        let account_policies = all.iter().filter(|it| it.0 == account);
+        Ok(account_policies
             .map(|(_, name, policy)| (name.clone(), policy))
             .collect())
     }
 
     async fn read_policies(&self) -> Result<Vec<(AccountId, String, AccessPolicy)>> {
         let mut all = Vec::new();
-        for (place, kind) in [
+        for (source, kind) in [
             (PolicyPlace::Managed, "policy"),
             (PolicyPlace::Inline, "inline policy"),
             (PolicyPlace::Key, "the limit of key"),
         ] {
             let mut after = Some(String::new());
             while let Some(cursor) = after.take() {
-                for stored in self.metadata.stored_policies(place, &cursor).await? {
+                for stored in self.metadata.stored_policies(source, &cursor).await? {
                     let policy = AccessPolicy::parse_stored(&stored.text, PolicyKind::Identity);
                     all.extend(policy.has_deny().then_some((
                         stored.account,

@@ -1,5 +1,8 @@
 //! The gateway's interface for imports and links: requests on behalf of a bucket's owner, and
 //! conversions between stored values and S3 types.
+//!
+//! An *import* copies a bucket from another S3 service, and a *link* is such a service, to which
+//! buckets can also be replicated. Both are implemented in the `links` crate.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,7 +37,7 @@ use holdfast_s3::route::Route;
 
 use super::{Gateway, Handler};
 use crate::access::{self, Facts};
-use crate::pipeline::dispatch::{Asked, dispatch};
+use crate::pipeline::dispatch::{Invocation, dispatch};
 use crate::request::Request;
 
 /// Makes requests to one bucket on behalf of its owner, without authorization. Cheap to clone.
@@ -141,7 +144,7 @@ impl Gateway {
         access::check_server_copy(&request, route.kind)?;
         access::authorize(&request, &route.target).map_err(with_statement)?;
         dispatch(
-            Asked {
+            Invocation {
                 service: self,
                 context: &Arc::new(request),
                 body,
@@ -208,13 +211,13 @@ impl Owner {
     #[boxed]
     pub async fn run(&self, operation: Operation) -> Result<Response<ResponseBody>, S3Error> {
         self.check(operation.kind())?;
-        let asked = Asked {
+        let invocation = Invocation {
             service: &*self.handler,
             context: &self.handler.request,
             body: None,
             location: "",
         };
-        dispatch(asked, operation).await
+        dispatch(invocation, operation).await
     }
 
     /// Runs PutObject.

@@ -1,10 +1,13 @@
-//! Runs the most frequent operations on a cached request context, which saves a round trip to
-//! PostgreSQL.
+//! Runs the most frequent operations on a cached *request context* (the caller's identity and the
+//! bucket's settings), which saves a round trip to PostgreSQL.
 //!
 //! The metadata handle validates the context with the operation's first statement. If a response is
 //! ready without that check, this module validates the context before sending it. A request with a
 //! stale context is run again on a fresh one. Operations that [`Caching::of`] does not list always
 //! load a fresh context. See `docs/internals/adr/0016-cached-request-contexts.md`.
+//!
+//! Requests are also refused here during a *hold*, a period in which the database may lack
+//! acknowledged data, for example after a failover.
 
 use std::sync::Arc;
 
@@ -129,9 +132,9 @@ async fn check_hold(
 }
 
 impl Pipeline {
-    /// Runs [`Pipeline::answer`] against the leader, on a cached context if the operation allows
-    /// it.
-    pub(super) async fn answer_from_leader(
+    /// Runs [`Pipeline::run_operation`] against the leader, on a cached context if the operation
+    /// allows it.
+    pub(super) async fn run_on_leader(
         &self,
         head: &Parts,
         addressing: &Addressing,
@@ -147,8 +150,8 @@ impl Pipeline {
         {
             Box::pin(check_hold(store.leader(), head, kind, REFUSED)).await?;
         }
-        let answer = self
-            .answer_in_context(head, addressing, route, body, id, plan)
+        let result = self
+            .run_with_cached_context(head, addressing, route, body, id, plan)
             .await;
         // The request may have waited through a failover.
         if let Some(store) = &self.local_store
@@ -156,10 +159,10 @@ impl Pipeline {
         {
             Box::pin(check_hold(store.leader(), head, kind, FAILED_OVER)).await?;
         }
-        answer
+        result
     }
 
-    async fn answer_in_context(
+    async fn run_with_cached_context(
         &self,
         head: &Parts,
         addressing: &Addressing,
@@ -171,15 +174,21 @@ impl Pipeline {
         let kind = route.as_ref().ok().map(|route| route.kind);
         let Some(attempt) = kind.and_then(|kind| self.attempt(kind, body.size_hint().upper()))
         else {
-            return self.answer(head, addressing, route, body, id, plan).await;
+            return self
+                .run_operation(head, addressing, route, body, id, plan)
+                .await;
         };
         let metadata = attempt.metadata.clone();
         let is_needed = move || metadata.context_status() != ContextStatus::Current;
         let (recorder, body) = Recorder::new(body, attempt.copy.num_permits(), is_needed);
-        let first =
-            attempt
-                .pipeline
-                .answer(head, addressing, route, InternalBody::new(body), id, plan);
+        let first = attempt.pipeline.run_operation(
+            head,
+            addressing,
+            route,
+            InternalBody::new(body),
+            id,
+            plan,
+        );
         let first = Box::pin(first).await;
         // A 503 reveals nothing, and validating the context would wait for an unavailable database
         // a second time.
@@ -197,7 +206,7 @@ impl Pipeline {
         match (error, recorder.rewind()) {
             (MetadataError::StaleContext, Some(body)) => {
                 let (route, body) = (Route::of(head, addressing), InternalBody::new(body));
-                Box::pin(self.answer(head, addressing, route, body, id, plan)).await
+                Box::pin(self.run_operation(head, addressing, route, body, id, plan)).await
             }
             (error, _) => Err(metadata_failure(error)),
         }

@@ -1,5 +1,5 @@
-//! Detects that MinIO is running on the volume, or has run again. MinIO holds no lock that would
-//! show this.
+//! Detects that MinIO is running on the *volume* (its drive folders), or has run again. MinIO holds
+//! no lock that would show this.
 //!
 //! Each start recreates `.minio.sys/tmp`, each write passes through it, and an idle server tests
 //! its drives there every 15 seconds.
@@ -29,12 +29,14 @@ impl Activity {
             let scratch = folder.join(SYSTEM_FOLDER).join("tmp");
             let entries = std::fs::read_dir(&scratch).into_iter().flatten().flatten();
             for path in entries.map(|it| it.path()).chain([scratch]) {
-                let Ok(found) = path.metadata() else { continue };
-                newest = newest.max(found.modified().ok());
+                let Ok(attributes) = path.metadata() else {
+                    continue;
+                };
+                newest = newest.max(attributes.modified().ok());
                 // Whole seconds, because tar keeps no more.
                 let name = path.file_name().unwrap_or_default().as_encoded_bytes();
                 sum = sum.wrapping_add(twox_hash::XxHash64::oneshot(
-                    found.mtime().cast_unsigned(),
+                    attributes.mtime().cast_unsigned(),
                     name,
                 ));
             }

@@ -1,7 +1,13 @@
-//! Records how a key differs from the source, and carries out the operator's choice.
+//! Records how a key differs from the source of an import, and carries out the operator's choice.
 //!
-//! A key with a recorded difference is compared byte by byte in every pass, so only a repair or a
-//! choice clears the record.
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. A [`Finding`] is a difference in one version. All findings of a key share one stored
+//! record, for which the operator can choose to keep the state `here`, the one `there` at the
+//! source, or `both`, which accepts the difference.
+//!
+//! A key with a record is compared byte by byte in every *pass* (a walk over the source's listing),
+//! so only a repair or a choice clears the record.
 
 use futures::FutureExt;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
@@ -10,11 +16,10 @@ use holdfast_metadata::links::{
 };
 use holdfast_metadata::model::Version;
 use holdfast_metadata::objects::foreign::ImportPlace;
-use holdfast_s3::op::{ETag, WriteCondition};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
-use super::copy::Placement;
+use super::copy::CopyMode;
 use super::source::Source;
 use super::sync_key::{Depth, KeySync, Mode, UNREADABLE, listed_fields};
 use crate::remote::{Result, TransferError};
@@ -29,10 +34,8 @@ pub(super) enum Cause {
     AfterSwitch,
     /// The source has an older object than the one that was copied.
     Older(ImportPlace),
-    Labels {
-        theirs: Seen,
-        is_conflict: bool,
-    },
+    /// The version's tags or object lock differ. `source_state` are those at the source.
+    Labels { theirs: Seen, is_conflict: bool },
     /// The version's lock at the source has these headers, which this store can't keep.
     UnknownLock(String),
     /// The source deleted the version before the switch, so clients no longer see its copy.
@@ -41,11 +44,11 @@ pub(super) enum Cause {
     Absent,
     /// The version is lost here, and can't be imported again.
     Lost,
-    /// An old version of a mirrored key that only the source has. It can't be ordered among the
-    /// versions here.
+    /// An old version that only the source has, of a key whose local changes are sent back to the
+    /// source. It can't be ordered among the versions here.
     Unknown,
-    /// An old version that the mirror sent has since been given these tags or this lock at the
-    /// source.
+    /// An old version that was sent back to the source has since been given these tags or this lock
+    /// there.
     RelabelledCopy(Seen),
 }
 
@@ -57,7 +60,7 @@ pub(super) struct Finding {
     pub(super) own: Option<Version>,
 }
 
-/// A key's contribution to the tally.
+/// The result for one key, which is added to the totals of the pass.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) problem: Option<String>,
@@ -138,7 +141,7 @@ impl Finding {
         }
     }
 
-    fn theirs(&self) -> Seen {
+    fn source_state(&self) -> Seen {
         match &self.cause {
             Cause::Labels { theirs, .. } | Cause::RelabelledCopy(theirs) => theirs.clone(),
             _ => Seen::from(&self.version),
@@ -168,13 +171,13 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
                 json!([
                     it.kind_for_choice(),
                     listed_fields(&it.version),
-                    it.theirs()
+                    it.source_state()
                 ])
             })
             .collect(),
     );
     if let Some(record) =
-        record.filter(|it| keeps_here(it) && it.difference.fingerprint.starts_with(&there))
+        record.filter(|it| keeps_local(it) && it.difference.fingerprint.starts_with(&there))
     {
         return record.difference.fingerprint.clone();
     }
@@ -186,13 +189,15 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
         )
 }
 
-const fn keeps_here(record: &DifferenceRecord) -> bool {
+/// Whether the operator has chosen to keep the local state.
+pub(super) const fn keeps_local(record: &DifferenceRecord) -> bool {
     matches!(record.choice, Some(Choice::Here | Choice::Both))
 }
 
 impl KeySync<'_> {
-    /// Compares the key for a pass, and brings its record up to date.
-    pub(super) async fn settle(
+    /// Compares the key for a pass, carries out a recorded choice, and brings the key's record up
+    /// to date.
+    pub(super) async fn reconcile(
         &self,
         mut listed: Option<(Vec<Version>, KeyState)>,
         record: Option<&DifferenceRecord>,
@@ -204,13 +209,13 @@ impl KeySync<'_> {
                 .is_some_and(|it| is_left_out(it) && it.choice == Some(Choice::There)),
             ..self.source.clone()
         };
-        let is_kept = record.is_some_and(|it| keeps_here(it) && !is_left_out(it));
+        let keeps_local_state = record.is_some_and(|it| keeps_local(it) && !is_left_out(it));
         // Without an attempt to copy it, a verification would report an accepted key as missing.
-        let is_given_up = record.is_some_and(|it| keeps_here(it) && is_left_out(it));
+        let is_accepted_as_left_out = record.is_some_and(|it| keeps_local(it) && is_left_out(it));
         let mode = Mode {
             depth: record.map_or(self.mode.depth, |_| Depth::Bytes),
-            repairs: self.mode.repairs && !is_kept || is_given_up,
-            deletes: self.mode.deletes && !is_kept,
+            repairs: self.mode.repairs && !keeps_local_state || is_accepted_as_left_out,
+            deletes: self.mode.deletes && !keeps_local_state,
             is_disputed: record.is_some_and(|it| it.difference.kind == DifferenceKind::Conflict),
             disputes_late_writes: record.is_none_or(|it| it.choice != Some(Choice::There)),
             ..self.mode
@@ -250,7 +255,7 @@ impl KeySync<'_> {
             {
                 Some(Choice::Here) if is_first => {
                     for finding in findings {
-                        sync.keep_here(finding).await?;
+                        sync.keep_local(finding).await?;
                     }
                     if findings.iter().any(Finding::is_only_here) {
                         metadata.compare_mirrored_key(pair.bucket, self.key).await?;
@@ -259,7 +264,7 @@ impl KeySync<'_> {
                 }
                 Some(Choice::There) if is_first => {
                     for finding in findings {
-                        sync.keep_there(finding).boxed().await?;
+                        sync.keep_source(finding).boxed().await?;
                     }
                     outcome.removed += absent as u64;
                     continue;
@@ -344,7 +349,7 @@ impl KeySync<'_> {
         })
     }
 
-    async fn keep_here(&self, finding: &Finding) -> Result<()> {
+    async fn keep_local(&self, finding: &Finding) -> Result<()> {
         let sighting = match finding.cause {
             // The difference stays recorded, as accepted.
             Cause::Lost
@@ -361,19 +366,19 @@ impl KeySync<'_> {
         Ok(self
             .engine
             .metadata
-            .record_import_seen(&finding.version, finding.theirs(), sighting)
+            .record_import_seen(&finding.version, finding.source_state(), sighting)
             .await?)
     }
 
-    async fn keep_there(&self, finding: &Finding) -> Result<()> {
+    async fn keep_source(&self, finding: &Finding) -> Result<()> {
         let (engine, version) = (self.engine, &finding.version);
         match (&finding.cause, &finding.own) {
             (Cause::Deleted | Cause::Absent, _) => {
                 engine.metadata.retract_imported(version).await?
             }
-            (Cause::Older(place), _) => {
+            (Cause::Older(position), _) => {
                 engine
-                    .copy_version(self.source, version, Placement::Import(place.clone()))
+                    .copy_version(self.source, version, CopyMode::Import(position.clone()))
                     .await?
             }
             (Cause::Labels { theirs, .. }, Some(own)) => {
@@ -395,13 +400,10 @@ impl KeySync<'_> {
     }
 
     async fn write_on_top(&self, finding: &Finding) -> Result<()> {
-        let current = finding.own.as_ref().filter(|it| !it.is_delete_marker);
-        let condition = current.map_or(WriteCondition::IfAbsent, |it| {
-            WriteCondition::IfETag(ETag::from_text(&it.etag))
-        });
+        let mode = CopyMode::on_top_of(finding.own.as_ref());
         self.engine
-            .copy_version(self.source, &finding.version, Placement::OnTop(condition))
+            .copy_version(self.source, &finding.version, mode)
             .await?;
-        self.engine.note_read(&finding.version).await
+        self.engine.record_read(&finding.version).await
     }
 }

@@ -1,9 +1,12 @@
 //! Handles imported copies whose version the source no longer has.
 //!
-//! Until the switch, clients do not see such a copy, and a sync with `--delete` removes it. A
-//! delete can't be distinguished from a lost drive or a rollback, so the bytes always move to
-//! another bucket. The copy stays visible, as a conflict, if the source shows signs of a rollback,
-//! if it looks wiped, or if clients may have relied on the copy since the switch.
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. Until then, such a copy is *hidden* from clients, and `import sync --delete` removes it.
+//! A delete can't be distinguished from a lost drive or a rollback, so the bytes are always *set
+//! aside*: they move to another bucket. The copy stays visible, as a conflict, if the source shows
+//! signs of a rollback, if it looks wiped, or if clients may have relied on the copy since the
+//! switch.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +14,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_metadata::command::{CopyObject, CreateBucket, WriteCondition};
 use holdfast_metadata::identity::{BucketAccessChange, NewBucketAccess};
 use holdfast_metadata::imports::KeyState;
-use holdfast_metadata::links::{Choice, DifferenceKind, DifferenceRecord, Pair};
+use holdfast_metadata::links::{DifferenceKind, DifferenceRecord, Pair};
 use holdfast_metadata::model::{
     Attributes, Bucket, BucketId, LockState, OpId, Origin, RetentionMode, Version, Versioning,
 };
@@ -19,6 +22,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_s3::name::BucketName;
 use serde_json::json;
 
+use super::choices::keeps_local;
 use super::read_through::unless_ended;
 use super::source::Source;
 use super::sync_key::KeySync;
@@ -50,12 +54,11 @@ pub fn set_aside_bucket(name: &str, id: BucketId) -> String {
 }
 
 fn keeps_copy_visible(record: &DifferenceRecord) -> bool {
-    record.difference.kind == DifferenceKind::Conflict
-        || matches!(record.choice, Some(Choice::Here | Choice::Both))
+    record.difference.kind == DifferenceKind::Conflict || keeps_local(record)
 }
 
 /// The copies that no client has changed and that are not among the source's versions, the oldest first.
-fn absent<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Version> {
+fn absent_copies<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Version> {
     let ids: std::collections::HashSet<_> = at_source.iter().map(|it| &it.version_id).collect();
     let copies = state.unchanged_imports();
     let mut absent: Vec<_> = copies.filter(|it| !ids.contains(&it.version_id)).collect();
@@ -93,7 +96,9 @@ impl Engine {
         source: &Source,
         keys: &mut BTreeMap<String, (Vec<Version>, KeyState)>,
     ) -> Result<()> {
-        let candidates = keys.values().flat_map(|(theirs, own)| absent(own, theirs));
+        let candidates = keys
+            .values()
+            .flat_map(|(theirs, own)| absent_copies(own, theirs));
         let hidden = self.hidden_among(source, candidates.collect()).await?;
         let hidden: std::collections::HashSet<_> = hidden.iter().map(|it| it.uid).collect();
         for (_, state) in keys.values_mut() {
@@ -134,7 +139,7 @@ impl Engine {
             }
             let theirs = source.all_versions_of(key, &state).await?;
             // Copies older than the source's current version can wait for a pass.
-            let (mut copies, current) = (absent(&state, &theirs), theirs.first());
+            let (mut copies, current) = (absent_copies(&state, &theirs), theirs.first());
             copies
                 .retain(|own| current.is_none_or(|it| own.last_modified_ms >= it.last_modified_ms));
             for copy in self.hidden_among(&source, copies).await? {
@@ -187,7 +192,11 @@ impl Engine {
         if !imported.regions.is_empty() {
             return Err(refused("this bucket is confined to regions"));
         }
-        match self.metadata.make_bucket(like(imported, &name)).await {
+        match self
+            .metadata
+            .make_bucket(bucket_like(imported, &name))
+            .await
+        {
             Ok(_) | Err(MetadataError::BucketExists) => {}
             Err(error) => return Err(error.into()),
         }
@@ -219,7 +228,7 @@ impl Engine {
     }
 }
 
-fn like(bucket: &Bucket, name: &str) -> CreateBucket {
+fn bucket_like(bucket: &Bucket, name: &str) -> CreateBucket {
     CreateBucket {
         name: name.to_owned(),
         policy: bucket.policy.clone(),
@@ -263,7 +272,7 @@ impl KeySync<'_> {
         }
         let metadata = &self.engine.metadata;
         let is_doubtful = !source.has_later_version_than(metadata, copy).await?
-            && (mode.is_disputed || source.may_have_gone_back(metadata).await?);
+            && (mode.is_disputed || source.may_have_rolled_back(metadata).await?);
         Ok(match is_doubtful {
             true => Disposal::Dispute,
             false => Disposal::SetAside,

@@ -1,4 +1,5 @@
-//! Implements the interface through which the gateway reads the source of an import.
+//! Implements [`ImportSource`], through which the gateway reaches the S3 service from which a
+//! bucket is being imported. Each method forwards to the [`Engine`](crate::Engine).
 
 use std::ops::Range;
 
@@ -82,7 +83,7 @@ impl ImportSource for Remotes {
             }
             CopyUp::Labels(id) => drop(unless_ended(engine.refresh_labels(bucket, key, id).await)?),
             CopyUp::Seen(id) => {
-                unless_ended(engine.note_change(bucket, key, id).await)?;
+                unless_ended(engine.record_before_change(bucket, key, id).await)?;
                 unless_ended(engine.mark_earlier_change(bucket, key).await)?;
             }
         }

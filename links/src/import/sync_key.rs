@@ -1,7 +1,15 @@
-//! Compares the versions of one key with the source's.
+//! Compares the versions of one key with those at the source of an import, and copies the missing
+//! ones.
 //!
-//! A client's local change is kept, and all other keys follow the source. A change at the source
-//! that is later than a local change, or than the switch, is a [`Finding`].
+//! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
+//! here. The *switch* is the moment from which, according to the operator, no client writes to the
+//! source. A client's local change is kept, and *overrides* the source's version. All other keys
+//! follow the source. A change at the source that is later than a local change, or than the switch,
+//! is returned as a [`Finding`] for the operator.
+//!
+//! A *mirror* sends local changes back to the source. The keys that it has sent are *detached*: the
+//! source no longer affects them. In the code, `theirs` is a version at the source and `own` is one
+//! here.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -15,7 +23,7 @@ use holdfast_s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use http::Method;
 
 use super::choices::{Cause, Finding};
-use super::copy::Placement;
+use super::copy::CopyMode;
 use super::deleted::Disposal;
 use super::mirrored::is_unknown;
 use super::source::Source;
@@ -31,6 +39,7 @@ pub(super) enum Depth {
     Bytes,
 }
 
+/// What a comparison examines, and what it may change.
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
     /// Whether differences are repaired by copying, instead of being reported.
@@ -83,6 +92,7 @@ pub(super) struct Comparison {
     pub(super) needs_mirror: bool,
 }
 
+/// The comparison of one key.
 #[derive(Clone, Copy)]
 pub(super) struct KeySync<'a> {
     pub(super) engine: &'a Engine,
@@ -186,13 +196,13 @@ impl KeySync<'_> {
                 }
                 continue;
             }
-            let place = ImportPlace {
+            let position = ImportPlace {
                 beneath: beneath.clone(),
                 newest,
                 replaces: own.map(|it| it.uid),
                 ..ImportPlace::default()
             };
-            match self.difference(theirs, own, state, &place).await? {
+            match self.difference(theirs, own, state, &position).await? {
                 Some(Cause::Outdated(_)) if self.is_late_write(theirs, own, state) => {
                     result.findings.push(Finding {
                         cause: Cause::AfterSwitch,
@@ -201,7 +211,7 @@ impl KeySync<'_> {
                     })
                 }
                 Some(Cause::Outdated(_)) if self.mode.repairs && !state.is_overridden(&id.0) => {
-                    let is_copied = self.copy(theirs, state, place).boxed().await?;
+                    let is_copied = self.copy(theirs, state, position).boxed().await?;
                     if !is_copied {
                         continue;
                     }
@@ -271,19 +281,24 @@ impl KeySync<'_> {
     }
 
     /// Copies a version. Returns false if it was skipped.
-    async fn copy(&self, theirs: &Version, state: &KeyState, place: ImportPlace) -> Result<bool> {
+    async fn copy(
+        &self,
+        theirs: &Version,
+        state: &KeyState,
+        position: ImportPlace,
+    ) -> Result<bool> {
         let source = self.source;
         // A pass takes the copy of an old version as proof that the source is the same.
         let is_proof = !source.is_throttled && source.is_earlier(theirs);
-        if place.beneath.is_none() && (place.newest.is_some() || is_proof) {
+        if position.beneath.is_none() && (position.newest.is_some() || is_proof) {
             source.check_identity().await?;
         }
-        let is_noncurrent =
-            place.beneath.is_some() || state.versions.first().is_some_and(|it| !it.is_imported());
-        let may_skip = self.mode.skips_refused && is_noncurrent && place.replaces.is_none();
+        let is_noncurrent = position.beneath.is_some()
+            || state.versions.first().is_some_and(|it| !it.is_imported());
+        let may_skip = self.mode.skips_refused && is_noncurrent && position.replaces.is_none();
         match self
             .engine
-            .copy_version(source, theirs, Placement::Import(place))
+            .copy_version(source, theirs, CopyMode::Import(position))
             .await
         {
             Err(error) if may_skip && !error.is_transient() => {
@@ -361,7 +376,7 @@ impl KeySync<'_> {
         theirs: &Version,
         own: Option<&Version>,
         state: &KeyState,
-        place: &ImportPlace,
+        position: &ImportPlace,
     ) -> Result<Option<Cause>> {
         let Some(own) = own else {
             return Ok(Some(Cause::Outdated("it is missing here")));
@@ -378,7 +393,7 @@ impl KeySync<'_> {
         } else if state.is_overridden(&own.version_id.0) {
             None
         } else if theirs.last_modified_ms < own.last_modified_ms {
-            Some(Cause::Older(place.clone()))
+            Some(Cause::Older(position.clone()))
         } else {
             Some(Cause::Outdated(if is_lost {
                 UNREADABLE
@@ -432,11 +447,7 @@ impl KeySync<'_> {
         ours: &Seen,
         description: &Description,
     ) -> Result<Option<Cause>> {
-        let theirs = Seen {
-            etag: own.etag.clone(),
-            tags: description.stored().tags,
-            lock: description.lock,
-        };
+        let theirs = description.seen_with(&own.etag);
         let metadata = &self.engine.metadata;
         match self.engine.merged_labels(own, base, ours, &theirs).await? {
             None => {

@@ -1,4 +1,8 @@
-//! Finds the objects that only the destination has: those written there, or lost by a restore here.
+//! Finds the objects that only the destination of a replication has: those written there, or lost
+//! by a restore here.
+//!
+//! As part of the periodic comparison, the destination's listing is added to the queue of keys to
+//! check. Such an object is reported, and never deleted.
 
 use holdfast_s3_client::{ListRequest, Marker, Page};
 
@@ -69,7 +73,8 @@ impl Reconciler<'_> {
         // Ignore a Holdfast's `REPLICA`, whose original was deleted here, and its `PENDING` write,
         // which is on its way here.
         let Some(object) = there.object.as_ref().filter(|it| {
-            self.base_of(it).is_none() && !matches!(&*it.replication_status, "REPLICA" | "PENDING")
+            self.matching_receipt(it).is_none()
+                && !matches!(&*it.replication_status, "REPLICA" | "PENDING")
         }) else {
             return Ok(());
         };

@@ -1,6 +1,9 @@
-//! Stops the requests of a worker whose lease may have passed to another, as after a long pause of its process.
+//! Stops the replication requests of a worker whose lease may have passed to another, as after a
+//! long pause of its process. The *lease* is the time-limited right of one process to run the
+//! replication.
 //!
-//! A destination can't check the lease, and a late write would put an old version on top of the other worker's.
+//! A destination can't check the lease, and a late write would put an old version on top of the
+//! other worker's.
 
 use futures::StreamExt;
 use holdfast_macros::boxed;
@@ -46,7 +49,7 @@ mod tests {
     use holdfast_metadata::MetadataConfig;
     use holdfast_metadata::cluster::lease::Fence;
     use holdfast_types::{Region, SystemClock};
-    use tokio::time::{Instant, advance, pause};
+    use tokio::time::{Instant, pause, send_next};
 
     use super::*;
 
@@ -78,7 +81,7 @@ mod tests {
 
         let mut received = leased.send(upload()).await.unwrap().into_body();
         assert_eq!(received.try_next().await.unwrap().unwrap(), "x");
-        advance(term).await;
+        send_next(term).await;
         assert!(matches!(
             received.try_next().await,
             Err(Error::Connection(_))

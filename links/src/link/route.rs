@@ -1,5 +1,9 @@
-//! Processes the queue of one route. A key is never visited twice at once, which keeps its versions
-//! in order.
+//! Processes the queue of changed keys of one *route*: a bucket and one destination bucket to which
+//! it is replicated.
+//!
+//! A *visit* brings one key up to date at the destination. A key is never visited twice at once,
+//! which keeps its versions in order. A periodic *comparison* queues all keys again. A *mirror* is
+//! a route that sends an imported bucket's changes back to its source.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -44,7 +48,8 @@ pub(super) struct OpenRoute {
     pub(super) is_holdfast: bool,
     /// Whether the destination has refused a condition that was true: on a delete, and on an upload.
     pub(super) lacks_conditions: [AtomicBool; 2],
-    /// For a mirror: the source's objects up to this date count as seen even without a receipt.
+    /// For a mirror: when the import began. Clients here could see the source's objects up to this
+    /// date, so they may be replaced.
     pub(super) shown_until_ms: OnceCell<Option<u64>>,
     has_default_kms: OnceCell<bool>,
     is_minio: OnceCell<bool>,
@@ -57,7 +62,7 @@ impl Engine {
     /// worker's lease.
     pub fn run_route(self, route: Route, lease: Metadata) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let mut report = Report {
+            let mut status = ErrorStatus {
                 metadata: &self.metadata,
                 lease: &lease,
                 route: route.id,
@@ -72,19 +77,19 @@ impl Engine {
                     }
                 };
                 let open = OpenRoute::open(self.clone(), route, Arc::clone(&remote), lease.clone());
-                let earlier = report.recorded.clone();
-                let open = report
+                let earlier = status.recorded.clone();
+                let open = status
                     .during(open.boxed(), || {
                         remote.obstacle().or_else(|| earlier.clone())
                     })
                     .await?;
-                report.set(remote.obstacle()).await?;
-                report
+                status.set(remote.obstacle()).await?;
+                status
                     .during(Arc::new(open).drain().boxed(), || remote.obstacle())
                     .await
             };
             let result = run.await;
-            report
+            status
                 .set(result.as_ref().err().map(ToString::to_string))
                 .await?;
             result
@@ -93,14 +98,14 @@ impl Engine {
 }
 
 /// Maintains the error in a route's status.
-struct Report<'a> {
+struct ErrorStatus<'a> {
     metadata: &'a Metadata,
     lease: &'a Metadata,
     route: uuid::Uuid,
     recorded: Option<String>,
 }
 
-impl Report<'_> {
+impl ErrorStatus<'_> {
     async fn set(&mut self, error: Option<String>) -> Result<()> {
         if error != self.recorded && self.lease.may_act() {
             self.metadata
@@ -291,13 +296,13 @@ impl OpenRoute {
                 let due = metadata.due_keys(&self.route, 3 * parallel).await?;
                 self.check_not_restored().await?;
                 // A comparison adds keys only when few wait, so that it delays new writes little.
-                let has_room = due.len() < 3 * parallel;
+                let has_capacity = due.len() < 3 * parallel;
                 for queued in due {
                     if busy.insert(queued.key.clone()) {
                         visits.spawn(Arc::clone(self).visit(queued));
                     }
                 }
-                if is_comparing && has_room {
+                if is_comparing && has_capacity {
                     is_comparing = metadata.queue_compared_keys(self.route.id).await?
                         || self.queue_extra_keys().boxed().await?;
                     continue;

@@ -1,4 +1,8 @@
-//! The writes to a destination. Each body has a `Content-MD5`, so the destination verifies what it stores.
+//! Uploads and deletes objects at the destination of a replication. Each body has a `Content-MD5`,
+//! so the destination verifies what it stores.
+//!
+//! A [`Visit`] is the work on one key. Each write returns a [`Receipt`]: the id, ETag, tags and
+//! lock with which the version arrived.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -235,7 +239,7 @@ impl Visit<'_> {
             }
         };
         let len = range.end - range.start;
-        let transfer = Arc::new(self.to.remote.line.admit_upload(len).await);
+        let transfer = Arc::new(self.to.remote.limiter.admit_upload(len).await);
         // The connection may keep the body after the request has failed.
         let meter = Arc::downgrade(&transfer);
         let body = self
@@ -244,7 +248,7 @@ impl Visit<'_> {
             .throttle(read().await?)
             .inspect_ok(move |piece| {
                 if let Some(transfer) = meter.upgrade() {
-                    transfer.moved(piece.len());
+                    transfer.record_bytes(piece.len());
                 }
             })
             .map_err(|error| Error::connection(&error))
@@ -252,8 +256,8 @@ impl Visit<'_> {
         let request = request.header("content-md5", STANDARD.encode(md5));
         let result = request.send_body(len, body).await;
         match &result {
-            Ok(_) => transfer.arrived(),
-            Err(error) if error.is_transient() => transfer.failed(error),
+            Ok(_) => transfer.record_success(),
+            Err(error) if error.is_transient() => transfer.record_failure(error),
             Err(_) => {}
         }
         Ok(Self::receipt_of(&result?))

@@ -1,7 +1,10 @@
-//! Updates the tags, the legal hold and the retention of versions that have arrived.
+//! Updates the tags, the legal hold and the retention of versions that are already replicated to a
+//! destination ("there").
 //!
-//! Each of the three is replaced only if the destination still has the value in the receipt. S3 has no conditional
-//! request for them, so they are read just before. A retention is never weakened.
+//! Each of the three is replaced only if the destination still has the value in the version's
+//! *receipt*, which records what this store last sent. Any other value is a conflict for the
+//! operator. S3 has no conditional request for them, so they are read just before. A retention is
+//! never weakened.
 
 use holdfast_gateway::ops::transfer::{self, shown_lock};
 use holdfast_metadata::links::{Choice, DifferenceKind, Receipt};
@@ -41,7 +44,7 @@ impl Reconciler<'_> {
     }
 
     async fn find_sent(&self, version: &Version) -> Result<Option<(Receipt, Observed)>> {
-        let Some(sent) = self.sent(version) else {
+        let Some(sent) = self.receipt_for(version) else {
             return Ok(None);
         };
         let found = self.visit.observe(sent.id.as_deref()).await?.object;
@@ -50,11 +53,11 @@ impl Reconciler<'_> {
             .map(|it| (sent.clone(), it)))
     }
 
-    /// Updates those of `wanted` whose receipts are outdated.
+    /// Updates those of `selected_versions` whose receipts are outdated.
     pub(super) async fn update_all(&mut self, wanted: &[&Version]) -> Result<()> {
         let mut is_replaced = false;
         for &version in wanted.iter().rev() {
-            let Some(sent) = self.sent(version).cloned() else {
+            let Some(sent) = self.receipt_for(version).cloned() else {
                 continue;
             };
             // Without version ids, only the newest version can be addressed.

@@ -5,16 +5,19 @@
 //! state is only a hint for ordering and timeouts. A node that does not respond to this process may
 //! respond to others, and is polled once more before a request fails for lack of its drives
 //! ([`FragmentStore::look_again`]).
+//!
+//! A *link* is the connection to one node, and a *view* is the status that a node reports. The
+//! *spool* is a region's cache of blocks that were read from other regions.
 
 mod batch;
 mod checks;
+mod drive_states;
+mod files;
 mod link;
 mod own_node;
 mod reader;
+mod request_body;
 mod round_trips;
-mod seen;
-mod sent;
-mod slips;
 mod spool;
 mod writer;
 mod zones;
@@ -38,22 +41,23 @@ use http::{HeaderMap, Method};
 use parking_lot::RwLock;
 use tokio::time::{Instant, timeout};
 
+use self::drive_states::{DriveStates, awaited_cluster, usable_view};
 use self::link::Link;
 use self::own_node::CountedWriter;
-use self::reader::take_blocks;
-use self::seen::{Seen, awaited_cluster, usable_view};
-use self::sent::Sent;
+use self::reader::read_blocks;
+use self::request_body::OutgoingBody;
 use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
     Assessment, BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL,
-    SLOW_WRITE, TakeFolders, WAITED, describe, described, fragment_path, fragments_path, io_error,
+    SLOW_WRITE, TakeFolders, WAITED, describe, fragment_path, fragments_path, io_error,
+    parse_header,
 };
 use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
 
+pub use self::drive_states::DriveConflict;
 pub use self::link::{NodeAddress, NodeAddressError, Unreached};
-pub use self::seen::DriveConflict;
 
 /// A storage node that belongs to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,14 +103,14 @@ struct Shared {
     /// The start time of the metadata read that `members` came from.
     members_as_of: RwLock<Option<Instant>>,
     links: RwLock<BTreeMap<String, Arc<Link>>>,
-    seen: RwLock<Arc<Seen>>,
+    drive_states: RwLock<Arc<DriveStates>>,
     /// The start time of the last poll of all nodes. The lock is held during a poll.
-    looked: tokio::sync::Mutex<Option<Instant>>,
+    polled_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Members {
     /// Whether both have the same nodes, drives, drive classes and draining drives.
-    fn are_the_same(&self, other: &Self) -> bool {
+    fn is_same_as(&self, other: &Self) -> bool {
         let ids = |members: &Self| -> BTreeSet<(DriveId, String, DriveClass)> {
             let drives = members.drives.iter();
             drives
@@ -119,7 +123,7 @@ impl Members {
 
 /// The link and zone through which a drive is reached.
 #[derive(Clone)]
-struct Place {
+struct DriveRoute {
     link: Arc<Link>,
     zone: Arc<Zone>,
 }
@@ -139,8 +143,8 @@ impl RemoteStore {
             members: RwLock::default(),
             members_as_of: RwLock::default(),
             links: RwLock::default(),
-            seen: RwLock::default(),
-            looked: tokio::sync::Mutex::default(),
+            drive_states: RwLock::default(),
+            polled_at: tokio::sync::Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -172,7 +176,7 @@ impl RemoteStore {
 
     /// Returns the drives of the regions that this view does not show.
     pub fn drives_elsewhere(&self) -> Vec<Drive> {
-        let drives = Arc::clone(&self.shared.seen.read().drives);
+        let drives = Arc::clone(&self.shared.drive_states.read().drives);
         let hidden = drives.iter().filter(|drive| !self.shows(&drive.region));
         hidden.cloned().collect()
     }
@@ -186,8 +190,8 @@ impl RemoteStore {
         let mut links = self.shared.links.write();
         let before = std::mem::take(&mut *links);
         for node in &members.nodes {
-            let kept = before.get(&node.name).filter(|link| link.is_to(node));
-            let link = kept
+            let existing = before.get(&node.name).filter(|link| link.is_to(node));
+            let link = existing
                 .cloned()
                 .unwrap_or_else(|| Arc::new(Link::new(node, &self.shared.peers)));
             links.insert(node.name.clone(), link);
@@ -211,40 +215,40 @@ impl RemoteStore {
     /// Polls the state of every node. Should be called about once a second.
     #[boxed]
     pub async fn look(&self) {
-        let mut began = self.shared.looked.lock().await;
+        let mut began = self.shared.polled_at.lock().await;
         *began = Some(Instant::now());
-        self.ask_all().await;
+        self.poll_all().await;
     }
 
     /// Polls again if the members have changed since the last poll, so that the observed state is
     /// not older than the last call of [`set_members`](Self::set_members).
     #[boxed]
     pub async fn look_at_new_members(&self) {
-        let seen = Arc::clone(&self.shared.seen.read());
+        let states = Arc::clone(&self.shared.drive_states.read());
         let members = Arc::clone(&self.shared.members.read());
-        if !seen.members.are_the_same(&members) {
+        if !states.members.is_same_as(&members) {
             self.look_again().await;
         }
     }
 
-    async fn ask_all(&self) {
-        let (asked, links) = {
+    async fn poll_all(&self) {
+        let (request, links) = {
             let links = self.shared.links.read();
             let members = Arc::clone(&self.shared.members.read());
             (members, links.values().cloned().collect::<Vec<_>>())
         };
-        join_all(links.iter().map(|link| link.look())).await;
+        join_all(links.iter().map(|link| link.poll())).await;
         let members = Arc::clone(&self.shared.members.read());
-        *self.shared.seen.write() = Arc::new(Seen {
-            members: asked,
-            ..Seen::of(&members, &links, &self.shared.zones)
+        *self.shared.drive_states.write() = Arc::new(DriveStates {
+            members: request,
+            ..DriveStates::of(&members, &links, &self.shared.zones)
         });
-        for link in links.into_iter().filter(|link| link.has_answered()) {
+        for link in links.into_iter().filter(|link| link.has_responded()) {
             let view = link.view().ok();
             if let Some(cluster) = view.and_then(|view| awaited_cluster(&view, &members)) {
                 // Run in the background, because opening drives takes seconds and must not delay
                 // the polls of other nodes.
-                tokio::spawn(name_cluster(link, cluster));
+                tokio::spawn(announce_cluster(link, cluster));
             }
         }
     }
@@ -256,7 +260,7 @@ impl RemoteStore {
 
     /// Returns the drives that are reported by a node other than their recorded one.
     pub fn conflicts(&self) -> Vec<DriveConflict> {
-        let mut conflicts = self.shared.seen.read().conflicts.clone();
+        let mut conflicts = self.shared.drive_states.read().conflicts.clone();
         conflicts.retain(|it| self.shows(&it.recorded.region) || self.shows(&it.shown.region));
         conflicts
     }
@@ -301,7 +305,7 @@ impl RemoteStore {
     /// The node does not respond, or identifies itself as a different node.
     #[boxed]
     pub async fn ask(&self, node: &Member) -> Result<NodeView, Unreached> {
-        Link::new(node, &self.shared.peers).ask_view().await
+        Link::new(node, &self.shared.peers).request_status().await
     }
 
     /// Makes a node format some of its new folders as drives. Repeating the request returns the
@@ -316,9 +320,9 @@ impl RemoteStore {
         cluster: ClusterId,
         folders: Vec<String>,
     ) -> Result<Vec<Drive>, Unreached> {
-        let asked = TakeFolders { cluster, folders };
+        let request = TakeFolders { cluster, folders };
         Link::new(node, &self.shared.peers)
-            .tell("drives", &asked)
+            .post_json("drives", &request)
             .await
     }
 
@@ -334,7 +338,7 @@ impl RemoteStore {
             .filter(|(_, link)| link.view().is_ok_and(|node| self.shows(&node.region)))
             .map(|(name, link)| (name.clone(), Arc::clone(link)))
             .collect();
-        let asked = links.into_iter().map(async |(name, link)| {
+        let request = links.into_iter().map(async |(name, link)| {
             // A node that does not respond must not delay the others. It is queried again in the
             // next round.
             let found = timeout(FINDINGS_DEADLINE, link.read_json("findings")).await;
@@ -343,7 +347,7 @@ impl RemoteStore {
                 found.map_or_else(|_| Vec::new(), Result::unwrap_or_default),
             )
         });
-        let mut found: Vec<(String, Vec<BadFragment>)> = join_all(asked).await;
+        let mut found: Vec<(String, Vec<BadFragment>)> = join_all(request).await;
         found.retain(|(_, bad)| !bad.is_empty());
         found
     }
@@ -356,7 +360,7 @@ impl RemoteStore {
     pub async fn noted(&self, node: &str, findings: &[BadFragment]) -> Result<(), Unreached> {
         let link = self.shared.links.read().get(node).cloned();
         match link {
-            Some(link) => link.tell("findings/noted", &findings).await,
+            Some(link) => link.post_json("findings/noted", &findings).await,
             None => Ok(()),
         }
     }
@@ -371,20 +375,20 @@ impl RemoteStore {
             let assessment = Assessment { session, problems };
             let sent = timeout(
                 FINDINGS_DEADLINE,
-                link.tell::<()>("assessment", &assessment),
+                link.post_json::<()>("assessment", &assessment),
             );
             let _repeated_soon = sent.await;
         }
     }
 
     fn link(&self, drive: DriveId) -> Result<Arc<Link>, StoreError> {
-        self.place(drive).map(|place| place.link)
+        self.route_to(drive).map(|route| route.link)
     }
 
-    fn place(&self, drive: DriveId) -> Result<Place, StoreError> {
-        let seen = Arc::clone(&self.shared.seen.read());
-        seen.places.get(&drive).cloned().ok_or_else(|| {
-            let known = seen.drives.iter().find(|it| it.id == drive);
+    fn route_to(&self, drive: DriveId) -> Result<DriveRoute, StoreError> {
+        let states = Arc::clone(&self.shared.drive_states.read());
+        states.routes.get(&drive).cloned().ok_or_else(|| {
+            let known = states.drives.iter().find(|it| it.id == drive);
             StoreError::Unavailable {
                 drive,
                 state: known.map_or(DriveState::Missing, |it| it.state),
@@ -398,10 +402,10 @@ impl RemoteStore {
 }
 
 /// Makes a node open its drives of this cluster.
-async fn name_cluster(link: Arc<Link>, cluster: ClusterId) {
+async fn announce_cluster(link: Arc<Link>, cluster: ClusterId) {
     let folders = Vec::new();
     let request = TakeFolders { cluster, folders };
-    if let Err(error) = link.tell::<Vec<Drive>>("drives", &request).await {
+    if let Err(error) = link.post_json::<Vec<Drive>>("drives", &request).await {
         tracing::debug!("naming the node's cluster failed and will be retried: {error}");
     }
 }
@@ -416,20 +420,20 @@ impl FragmentStore for RemoteStore {
         if header.is_empty() {
             return Err(StoreError::Contract("can't store an empty fragment"));
         }
-        let place = self.place(drive)?;
+        let route = self.route_to(drive)?;
         if let Some(store) = self
-            .own_store(&place.link, Method::PUT, drive, &header.id)
+            .own_store(&route.link, Method::PUT, drive, &header.id)
             .await?
         {
-            let (writer, zone) = (store.create(drive, header).await?, place.zone);
+            let (writer, zone) = (store.create(drive, header).await?, route.zone);
             return Ok(Box::new(CountedWriter { writer, zone }));
         }
         let mut headers = HeaderMap::new();
-        name_generation(self.generation, &mut headers);
+        add_generation_header(self.generation, &mut headers);
         if self.writes_slowly {
             headers.insert(SLOW_WRITE, 1.into());
         }
-        Ok(writer::create(place, drive, header, headers))
+        Ok(writer::create(route, drive, header, headers))
     }
 
     async fn read(
@@ -443,7 +447,7 @@ impl FragmentStore for RemoteStore {
         if end.is_none_or(|end| end > header.blocks()) {
             return Err(StoreError::Contract("the requested blocks do not exist"));
         }
-        let Place { link, zone } = self.place(drive)?;
+        let DriveRoute { link, zone } = self.route_to(drive)?;
         let blocks = match self
             .own_store(&link, Method::GET, drive, &header.id)
             .await?
@@ -472,9 +476,9 @@ impl FragmentStore for RemoteStore {
         let path = fragment_path(drive, &header.id);
         let path = format!("{path}?first={first}&count=0&prefetch={count}");
         let describe = |headers: &mut HeaderMap| describe(header, headers);
-        let asked = link.ask(Method::GET, &path, describe, Sent::nothing());
-        let answer = answered(asked.await, drive, &header.id)?;
-        Ok(match answer.headers().contains_key(WAITED) {
+        let request = link.send(Method::GET, &path, describe, OutgoingBody::empty());
+        let response = or_store_error(request.await, drive, &header.id)?;
+        Ok(match response.headers().contains_key(WAITED) {
             true => Prefetched::AfterWaiting,
             false => Prefetched::AtOnce,
         })
@@ -490,14 +494,14 @@ impl FragmentStore for RemoteStore {
         let path = fragment_path(drive, &header.id);
         let path = format!("{path}?first={first}&count={count}&verify=");
         let link = self.link(drive)?;
-        let asked = link.ask(
+        let request = link.send(
             Method::GET,
             &path,
             |it| describe(header, it),
-            Sent::nothing(),
+            OutgoingBody::empty(),
         );
-        let answer = answered(asked.await, drive, &header.id)?;
-        Ok(answer.headers().get(BAD_BLOCKS).map(|bad| {
+        let response = or_store_error(request.await, drive, &header.id)?;
+        Ok(response.headers().get(BAD_BLOCKS).map(|bad| {
             let position = bad.to_str().unwrap_or_default().split(',').next();
             first.saturating_add(position.and_then(|it| it.parse().ok()).unwrap_or(0))
         }))
@@ -511,17 +515,22 @@ impl FragmentStore for RemoteStore {
         let wanted: Vec<_> = headers.iter().map(WantedFragment::of).collect();
         let sent = serde_json::to_vec(&wanted).expect("texts and numbers are JSON");
         let path = format!("/v{PROTOCOL}/drives/{drive}/reads");
-        let Place { link, zone } = self.place(drive)?;
-        let asked = link.ask(Method::POST, &path, |_| {}, Sent::Whole(sent.into()));
-        let answer = match asked.await {
-            Ok(answer) => answer,
+        let DriveRoute { link, zone } = self.route_to(drive)?;
+        let request = link.send(
+            Method::POST,
+            &path,
+            |_| {},
+            OutgoingBody::Buffered(sent.into()),
+        );
+        let response = match request.await {
+            Ok(response) => response,
             Err(RequestError::Failed(failure)) => {
                 return Err(io_error(drive, format!("{failure:?}")));
             }
             Err(RequestError::Unreached(error)) => return Err(io_error(drive, error)),
         };
         let lens = headers.iter().map(|header| header.block_len(0));
-        let blocks = take_blocks(answer, 0, lens.collect(), drive).await?;
+        let blocks = read_blocks(response, 0, lens.collect(), drive).await?;
         for block in blocks.iter().flatten() {
             zone.count_read(block.len());
         }
@@ -531,25 +540,25 @@ impl FragmentStore for RemoteStore {
     async fn stat(&self, drive: DriveId, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
         let path = format!("{}?stat=", fragment_path(drive, id));
         let link = self.link(drive)?;
-        let asked = link.ask(Method::GET, &path, |_| {}, Sent::nothing());
-        let answer = answered(asked.await, drive, id)?;
-        let described = described(id.clone(), answer.headers());
+        let request = link.send(Method::GET, &path, |_| {}, OutgoingBody::empty());
+        let response = or_store_error(request.await, drive, id)?;
+        let described = parse_header(id.clone(), response.headers());
         described.map_err(|failure| failure.into_store_error(drive, id))
     }
 
     async fn delete(&self, drive: DriveId, id: &FragmentId) -> Result<Deleted, StoreError> {
         let path = fragment_path(drive, id);
         let link = self.link(drive)?;
-        let mut dated = HeaderMap::new();
-        let dating = link.date(&mut dated).await;
-        dating.map_err(|error| RequestError::Unreached(error).into_store_error(drive, id))?;
+        let mut time_headers = HeaderMap::new();
+        let result = link.add_deadline_headers(&mut time_headers).await;
+        result.map_err(|error| RequestError::Unreached(error).into_store_error(drive, id))?;
         let describe = |headers: &mut HeaderMap| {
-            headers.extend(dated);
-            name_generation(self.generation, headers);
+            headers.extend(time_headers);
+            add_generation_header(self.generation, headers);
         };
-        let asked = link.ask(Method::DELETE, &path, describe, Sent::nothing());
-        let answer = answered(asked.await, drive, id)?;
-        let deleted = answer.headers().get(DELETED);
+        let request = link.send(Method::DELETE, &path, describe, OutgoingBody::empty());
+        let response = or_store_error(request.await, drive, id)?;
+        let deleted = response.headers().get(DELETED);
         match deleted.map(http::HeaderValue::as_bytes) {
             Some(b"removed") => Ok(Deleted::Removed),
             Some(b"absent") => Ok(Deleted::Absent),
@@ -570,7 +579,7 @@ impl FragmentStore for RemoteStore {
             let after = ids.last().or(after);
             let after = after.map_or_else(String::new, |after| format!("&after={after}"));
             let path = format!("{}?limit={page}{after}", fragments_path(drive));
-            let listed: Vec<String> = link.listed(&path, drive).await?;
+            let listed: Vec<String> = link.list_page(&path, drive).await?;
             let is_last = listed.len() < page;
             for id in listed {
                 ids.push(id.parse().map_err(|error| io_error(drive, error))?);
@@ -586,15 +595,15 @@ impl FragmentStore for RemoteStore {
     }
 
     fn drives(&self) -> Vec<Drive> {
-        let drives = Arc::clone(&self.shared.seen.read().drives);
+        let drives = Arc::clone(&self.shared.drive_states.read().drives);
         let shown = drives.iter().filter(|drive| self.shows(&drive.region));
         shown.cloned().collect()
     }
 
     fn known_drives(&self) -> Arc<Vec<Drive>> {
         match &self.region {
-            None => Arc::clone(&self.shared.seen.read().drives),
-            Some(region) => self.shared.seen.read().drives_in(region),
+            None => Arc::clone(&self.shared.drive_states.read().drives),
+            Some(region) => self.shared.drive_states.read().drives_in(region),
         }
     }
 
@@ -616,38 +625,45 @@ impl FragmentStore for RemoteStore {
 
     fn may_be_lost(&self, drive: DriveId) -> bool {
         let members = Arc::clone(&self.shared.members.read());
-        let seen = Arc::clone(&self.shared.seen.read());
-        let node = seen.drives.iter().find(|it| it.id == drive);
+        let states = Arc::clone(&self.shared.drive_states.read());
+        let node = states.drives.iter().find(|it| it.id == drive);
         node.is_none_or(|drive| {
             // If a responding node reports a hung disk, that report is trusted.
-            let is_cut_off = seen.on_offline_nodes.contains(&drive.id);
+            let is_cut_off = states.on_offline_nodes.contains(&drive.id);
             !(is_cut_off && members.reached_by_others.contains(&drive.node))
         })
     }
 
     fn is_on_offline_node(&self, drive: DriveId) -> bool {
-        self.shared.seen.read().on_offline_nodes.contains(&drive)
+        self.shared
+            .drive_states
+            .read()
+            .on_offline_nodes
+            .contains(&drive)
     }
 
     fn is_near(&self, drive: DriveId) -> bool {
-        let seen = self.shared.seen.read();
-        seen.places.get(&drive).is_some_and(|it| it.zone.is_near)
+        let states = self.shared.drive_states.read();
+        states.routes.get(&drive).is_some_and(|it| it.zone.is_near)
     }
 
     fn region_count(&self) -> usize {
-        self.shared.seen.read().regions.len()
+        self.shared.drive_states.read().regions.len()
     }
 
     fn round_trip(&self, region: &Region) -> Option<Duration> {
-        let seen = self.shared.seen.read();
-        seen.regions.get(region)?.filter(|_| seen.regions.len() > 1)
+        let states = self.shared.drive_states.read();
+        states
+            .regions
+            .get(region)?
+            .filter(|_| states.regions.len() > 1)
     }
 
     fn round_trip_to(&self, drive: DriveId) -> Option<RoundTrip> {
         self.shared
-            .seen
+            .drive_states
             .read()
-            .places
+            .routes
             .get(&drive)?
             .link
             .round_trip()
@@ -665,29 +681,29 @@ impl FragmentStore for RemoteStore {
     }
 
     async fn look_again(&self) {
-        let asked = Instant::now();
-        let mut began = self.shared.looked.lock().await;
+        let request = Instant::now();
+        let mut began = self.shared.polled_at.lock().await;
         // Concurrent callers that waited here share the result of one poll.
-        if began.is_none_or(|began| began < asked) {
+        if began.is_none_or(|began| began < request) {
             *began = Some(Instant::now());
-            self.ask_all().await;
+            self.poll_all().await;
         }
     }
 }
 
-fn name_generation(generation: Option<u64>, headers: &mut HeaderMap) {
+fn add_generation_header(generation: Option<u64>, headers: &mut HeaderMap) {
     if let Some(generation) = generation {
         headers.insert(GENERATION, generation.into());
     }
 }
 
 /// Converts the error of a request for a fragment into a store error.
-fn answered<T>(
-    answer: Result<T, RequestError>,
+fn or_store_error<T>(
+    response: Result<T, RequestError>,
     drive: DriveId,
     id: &FragmentId,
 ) -> Result<T, StoreError> {
-    answer.map_err(|error| error.into_store_error(drive, id))
+    response.map_err(|error| error.into_store_error(drive, id))
 }
 
 /// Why a request to a node failed.

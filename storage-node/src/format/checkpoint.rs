@@ -11,6 +11,8 @@
 //! count, then for each file that is being created or removed: its key (7)
 //! CRC-64 of all preceding bytes
 //! ```
+//!
+//! A *run* is a sorted file of index entries, and a *segment* is a file of the drive's log.
 
 use std::collections::BTreeMap;
 
@@ -56,15 +58,25 @@ pub(crate) fn parse_file_name(name: &str) -> Option<u64> {
     (file_name(number) == name).then_some(number)
 }
 
-pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<u8> {
+pub(crate) fn encode(checkpoint: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<u8> {
     let add = |out: &mut Vec<u8>, words: &[u64]| {
         out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
     };
     let mut out = MAGIC.to_vec();
     add(&mut out, &[VERSION]);
-    out.extend_from_slice(it.drive.as_bytes());
-    add(&mut out, &[it.inode, it.index, it.last_flush]);
-    add(&mut out, &[it.horizon.segment, it.horizon.offset, it.files]);
+    out.extend_from_slice(checkpoint.drive.as_bytes());
+    add(
+        &mut out,
+        &[checkpoint.inode, checkpoint.index, checkpoint.last_flush],
+    );
+    add(
+        &mut out,
+        &[
+            checkpoint.horizon.segment,
+            checkpoint.horizon.offset,
+            checkpoint.files,
+        ],
+    );
     add(&mut out, &[segments.len() as u64]);
     for (number, segment) in segments {
         let version = segment.version.map_or(0, |version| version as u64);
@@ -77,14 +89,14 @@ pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<
             &[*number, segment.len, version, flags, generation],
         );
         add(&mut out, &[segment.live_bytes, segment.live_records]);
-        let TombstoneSample { count, sample } = &segment.graves;
+        let TombstoneSample { count, sample } = &segment.tombstones;
         add(&mut out, &[*count, sample.len() as u64]);
-        for grave in sample {
-            add(&mut out, &[grave.oldest, grave.newest]);
+        for tombstone_range in sample {
+            add(&mut out, &[tombstone_range.oldest, tombstone_range.newest]);
         }
     }
-    add(&mut out, &[it.changing.len() as u64]);
-    for id in &it.changing {
+    add(&mut out, &[checkpoint.changing.len() as u64]);
+    for id in &checkpoint.changing {
         out.extend_from_slice(&Key::of(id).0);
     }
     let checksum = checksum::of(&out);
@@ -145,11 +157,11 @@ impl<'b> Words<'b> {
         segment.is_foreign = flags & FOREIGN != 0;
         segment.is_damaged = flags & DAMAGED != 0;
         (segment.live_bytes, segment.live_records) = (self.next()?, self.next()?);
-        segment.graves.count = self.next()?;
+        segment.tombstones.count = self.next()?;
         for _ in 0..self.next()? {
             let (oldest, newest) = (self.next()?, self.next()?);
             segment
-                .graves
+                .tombstones
                 .sample
                 .push(TombstoneRange { oldest, newest });
         }
@@ -178,7 +190,7 @@ mod tests {
         let mut segment = Segment::new(8192, Some(Version::V2), Some(6));
         segment.add_live(200);
         let (oldest, newest) = (1, 2);
-        segment.graves.add(TombstoneRange { oldest, newest });
+        segment.tombstones.add(TombstoneRange { oldest, newest });
         let segments = BTreeMap::from([(8, Segment::foreign(10)), (9, segment)]);
         let bytes = encode(&checkpoint, &segments);
         assert_eq!(decode(&bytes), Some((checkpoint, segments)));

@@ -11,6 +11,9 @@
 //!                       24  8 length of the heads
 //!                       32  8 CRC-64 of the summary so far
 //! ```
+//!
+//! A *segment* is a log file of small fragments, and a record's *head* is everything before its
+//! payload.
 
 use super::segment::{Record, decode_record_head};
 use super::u64_at;
@@ -70,7 +73,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<Record>> {
 mod tests {
     use super::{PAGE, checksum, decode, encode, len};
     use crate::conformance::Sample;
-    use crate::format::segment::{Place, Position, encode_put_head};
+    use crate::format::segment::{Position, RecordOrigin, encode_put_head};
 
     /// Returns the summary of one long record on the segment's second page.
     fn summary() -> Vec<u8> {
@@ -78,7 +81,7 @@ mod tests {
             segment: 3,
             offset: 4096,
         };
-        let place = Place {
+        let origin = RecordOrigin {
             at,
             generation: 77,
             synced_to: 4096,
@@ -86,7 +89,7 @@ mod tests {
         let mut header = Sample::new("copies:2", 200_000, 1).header;
         header.id.blob = holdfast_types::BlobId::from_bytes([9; 16]);
         let mut heads = Vec::new();
-        encode_put_head(&mut heads, place, &header, &[11, 22]);
+        encode_put_head(&mut heads, origin, &header, &[11, 22]);
         encode(heads, 77, 51 * 4096)
     }
 

@@ -4,14 +4,17 @@
 //!
 //! Each task is one bounded command, repeated while there is more work and then at an interval. All
 //! are idempotent, so an interrupted step is simply repeated.
+//!
+//! An *outcome* is a row that records whether a write committed, in case the reply to its COMMIT is
+//! lost. A *fallback* is an overwritten version that is kept for a region that lacks the new one.
 
 use std::time::Duration;
 
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
+use holdfast_model::timestamp::Timestamp;
 use holdfast_types::BlobId;
-use time::OffsetDateTime;
 
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -88,13 +91,13 @@ impl MetadataMaintenance {
 
 /// Describes the build's progress as a date. Blobs are indexed in the order of their ids, which is
 /// the order of their creation.
-fn building(up_to: BlobId) -> String {
-    let nanos = i128::from(up_to.made_ms().unwrap_or(0)) * 1_000_000;
-    match OffsetDateTime::from_unix_timestamp_nanos(nanos) {
-        Ok(time) if nanos > 0 => format!(
-            "building the index: done for data written up to {}",
-            time.date()
-        ),
+fn describe_index_build(up_to: BlobId) -> String {
+    match up_to.made_ms() {
+        Some(ms @ 1..) => {
+            let time = Timestamp::from_ms(ms).iso8601();
+            let date = &time[.."YYYY-MM-DD".len()];
+            format!("building the index: done for data written up to {date}")
+        }
         _ => "building the index".to_owned(),
     }
 }
@@ -169,7 +172,7 @@ impl Worker for MetadataMaintenance {
             ),
             Kind::FoldUsage => format!("{} usage changes applied", self.done),
             Kind::IndexPlacements => match self.built_up_to {
-                Some(blob) => building(blob),
+                Some(blob) => describe_index_build(blob),
                 None => "indexing changed placements".to_owned(),
             },
             Kind::ReviewFallbacks => format!("{} replaced versions checked", self.done),

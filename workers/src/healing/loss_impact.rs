@@ -2,6 +2,9 @@
 //! many more fragments they could then lose.
 //!
 //! This is checked before an operator removes a drive.
+//!
+//! The count scans the *placement sets*, the groups of blobs that lie on the same drives. A blob's
+//! *spares* are the further fragment losses that it can survive.
 
 use std::collections::HashSet;
 
@@ -30,19 +33,19 @@ pub async fn stake(
     // Retry an incomplete walk. If it missed a blob, the operator could remove that blob's last
     // spare.
     for _ in 0..ATTEMPTS {
-        let mut found = DriveDependents::default();
+        let mut dependents = DriveDependents::default();
         let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));
         while !walk.is_at_end() {
             for set in metadata.next_sets(&mut walk).await? {
-                found.fragments += set.blobs;
-                found.bytes += set.bytes;
+                dependents.fragments += set.blobs;
+                dependents.bytes += set.bytes;
                 let spares = set.spares(|it| readable.contains(&it));
-                *found.blobs_by_spares.entry(spares).or_default() += set.blobs;
+                *dependents.blobs_by_spares.entry(spares).or_default() += set.blobs;
             }
         }
         walk.require_readable()?;
         if walk.is_complete() {
-            return Ok(found);
+            return Ok(dependents);
         }
     }
     Err(WorkError::Waiting(format!(

@@ -1,10 +1,10 @@
 //! Moves the fragments of misplaced blobs, which occupy fewer zones or nodes than they could.
 //!
 //! A blob is misplaced if it was written or repaired while a zone was offline, or written by a
-//! gateway that did not yet know a new zone. The census counts such blobs. This worker then finds
-//! their placement sets and moves fragments to better drives ([`Spread`]). It keeps no state across
-//! a crash, because the placements show what is left to do. While no blob is misplaced, it reads
-//! nothing.
+//! gateway that did not yet know a new zone. The *census* (`healing/census.rs`) counts such blobs
+//! periodically. This worker then finds their *placement sets* (groups of blobs on the same drives)
+//! and moves fragments to better drives ([`Spread`]). It keeps no state across a crash, because the
+//! placements show what is left to do. While no blob is misplaced, it reads nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub struct SpreadPlanner {
     /// The time of the census count on which the last pass was based.
     counted_ms: u64,
     /// Number of movable blobs in that count.
-    counted: u64,
+    movable_blobs: u64,
     /// The last pass's error, or empty if it had none.
     obstacle: String,
     /// Doubles with each pass that moves nothing, so a short outage causes only a short delay.
@@ -62,7 +62,7 @@ struct SpreadPlan<'a> {
 }
 
 impl MovePlan for SpreadPlan<'_> {
-    fn concerns(&mut self, set: &PlacementSet, _: &mut Chunks) -> bool {
+    fn needs_blobs_of(&mut self, set: &PlacementSet, _: &mut Chunks) -> bool {
         !self.spread.moves(&set.sample).is_empty()
     }
 
@@ -94,7 +94,7 @@ impl Spreader {
             handle: handle.clone(),
             pass: None,
             counted_ms: 0,
-            counted: 0,
+            movable_blobs: 0,
             obstacle: String::new(),
             backoff: Duration::ZERO,
         };
@@ -111,7 +111,7 @@ impl SpreadPlanner {
             return None;
         }
         self.counted_ms = risk.as_of_ms;
-        self.counted = risk.misplaced.movable;
+        self.movable_blobs = risk.misplaced.movable;
         Some(MovePass::new(SetFilter::All))
     }
 
@@ -120,7 +120,7 @@ impl SpreadPlanner {
             self.repair.debts_changed();
         }
         self.backoff = match pass.moved_bytes {
-            0 => (self.backoff * 2).clamp(SETTLE, MAX_BACKOFF),
+            0 => (self.backoff * 2).clamp(SETTLE_DELAY, MAX_BACKOFF),
             _ => Duration::ZERO,
         };
         self.obstacle = pass.obstacle;
@@ -140,8 +140,8 @@ impl Planner for SpreadPlanner {
         self.pass = None;
     }
 
-    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError> {
-        let drives = &crew.mover.store.drives();
+    async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError> {
+        let drives = &task_queue.mover.store.drives();
         let Some(spread) = Spread::over(drives) else {
             self.pass = None;
             return Ok(Progress::Idle);
@@ -150,15 +150,17 @@ impl Planner for SpreadPlanner {
             return Ok(Progress::Idle);
         };
         // A failed step ends the pass. The next count finds the remaining blobs.
-        let step = pass.step(crew, &mut SpreadPlan { spread, drives }).await;
-        for outcome in step.inspect_err(|_| crew.drop_queued())? {
+        let step = pass
+            .step(task_queue, &mut SpreadPlan { spread, drives })
+            .await;
+        for outcome in step.inspect_err(|_| task_queue.drop_queued())? {
             pass.chunks.avoid(&outcome.refused);
             self.handle.change(|status| {
                 status.moved_fragments += outcome.written();
                 status.moved_bytes += outcome.bytes();
             });
         }
-        if pass.is_finished(crew) {
+        if pass.is_finished(task_queue) {
             self.end(pass);
             return Ok(Progress::Idle);
         }
@@ -176,7 +178,7 @@ impl Planner for SpreadPlanner {
             // The census has stopped.
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(SETTLE_DELAY).await;
     }
 
     fn doing(&self) -> String {
@@ -197,7 +199,7 @@ impl Planner for SpreadPlanner {
     fn advance(&self) -> Option<Advance> {
         self.pass.as_ref().map(|pass| Advance {
             done: pass.finished_jobs,
-            total: self.counted.max(pass.finished_jobs),
+            total: self.movable_blobs.max(pass.finished_jobs),
             unit: "blobs",
         })
     }
@@ -205,7 +207,7 @@ impl Planner for SpreadPlanner {
 
 /// Delay between a count and the first move. A zone's drives come back one by one, and fragments
 /// moved to the first would have to move again.
-const SETTLE: Duration = Duration::from_secs(10);
+const SETTLE_DELAY: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 #[cfg(test)]

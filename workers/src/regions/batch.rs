@@ -1,5 +1,6 @@
-//! Group commit: copies that begin or settle at the same time share a transaction, and small blobs
-//! share a read.
+//! Group commit for copies between regions. Each copy has a *begin* transaction, which reserves its
+//! drives, and a *settle* transaction, which commits its placement. Copies that begin or settle at
+//! the same time share a transaction, and small blobs share a read.
 //!
 //! With a remote database, thousands of copies are in flight and still need only a few connections.
 //! No request waits for a batch to fill: a batch contains the requests that arrived while earlier
@@ -71,10 +72,10 @@ pub(super) type SmallReads = Batcher<BlobLocation, Option<Bytes>>;
 
 impl SmallReads {
     /// See [`Blobs::get_small`].
-    pub(super) async fn read(&self, blobs: &Blobs, place: BlobLocation) -> Option<Bytes> {
-        let read = self.submit(place, |places| async move {
-            let places: Vec<&BlobLocation> = places.iter().collect();
-            let reads: Vec<_> = places
+    pub(super) async fn read(&self, blobs: &Blobs, location: BlobLocation) -> Option<Bytes> {
+        let read = self.submit(location, |locations| async move {
+            let locations: Vec<&BlobLocation> = locations.iter().collect();
+            let reads: Vec<_> = locations
                 .chunks(MAX_READ)
                 .map(|it| blobs.get_small(it))
                 .collect();

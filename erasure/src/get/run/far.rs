@@ -1,5 +1,6 @@
-//! A call to a far drive. It first waits for its turn on the route, and only the time after that
-//! counts as the drive's latency.
+//! A read request (*call*) to a far, high-latency drive. It first waits for its turn on the
+//! *route*, the congestion window that such calls share, and only the time after that counts as the
+//! drive's latency.
 //!
 //! It runs in its own task, so that a reader that is not polled for a while neither blocks the
 //! route nor distorts its measurements.
@@ -13,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Answer, CallResult, Event};
+use super::{CallResult, Event, Response};
 use crate::get::congestion::Permit;
 
 /// Starts the call with the number `call`. `read` must do nothing before it is polled.
@@ -37,9 +38,9 @@ pub(super) fn start(
             Err(error) => Err(Some(error)),
         };
         let took = started.elapsed();
-        Event::Answer(Answer { call, took, result })
+        Event::Response(Response { call, took, result })
     }));
-    let answer = async move {
+    let response = async move {
         match task.await.map_err(|error| error.try_into_panic()) {
             Ok(event) => event,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -48,8 +49,8 @@ pub(super) fn start(
     };
     Box::pin(async move {
         match late.await {
-            Ok(()) => Event::Late(call, Box::pin(answer)),
-            Err(_ended_in_time) => answer.await,
+            Ok(()) => Event::Late(call, Box::pin(response)),
+            Err(_ended_in_time) => response.await,
         }
     })
 }

@@ -1,12 +1,15 @@
-//! GetObjects: returns many objects in request order, with few queries and few calls to drives.
+//! GetObjects, Holdfast's batch read: returns many objects in request order, with few queries and
+//! few calls to drives.
 //!
-//! Keys are looked up one window at a time, with one statement per window. Small objects are then
-//! read together, with one call per drive. Nothing is read ahead of the current window.
+//! Keys are looked up one *window* (a bounded run of the listed keys) at a time, with one statement
+//! per window. Small objects are then read together, with one call per drive. Nothing is read ahead
+//! of the current window.
 //!
 //! An ordinary GetObject reads all other objects: those that are large, in other regions or
 //! encrypted with SSE-KMS, and small objects whose first read failed. This module therefore needs
 //! no retries of its own. A stale row is harmless, because blob ids are never reused and GetObject
-//! looks the key up again. In a past state or a fork, GetObject reads every object.
+//! looks the key up again. In a snapshot or a fork (a writable clone of a bucket), GetObject reads
+//! every object.
 
 mod memory;
 mod small;
@@ -305,11 +308,11 @@ impl Batch {
             }
             outcomes.push(outcome);
         }
-        let got: Vec<_> = stream::iter(gets).buffered(CONCURRENT_GETS).collect().await;
-        let mut got = got.into_iter();
+        let fetched: Vec<_> = stream::iter(gets).buffered(CONCURRENT_GETS).collect().await;
+        let mut fetched = fetched.into_iter();
         let mut read = Vec::with_capacity(count);
         for (object, outcome) in objects.iter().zip(outcomes) {
-            let Some(outcome) = outcome.or_else(|| got.next()?.transpose()) else {
+            let Some(outcome) = outcome.or_else(|| fetched.next()?.transpose()) else {
                 // The object has grown. Stream it next, and read the objects after it again.
                 self.plans[read.len()] = Plan::STREAM;
                 break;

@@ -1,4 +1,8 @@
-//! A page of the source's listing, joined with what this store has in the same range of keys.
+//! Reads one page of the listing of an import's source, and joins it with this store's state in the
+//! same range of keys.
+//!
+//! The join also adds the keys that were imported earlier and that the source no longer lists, so
+//! that the walk over the bucket notices deletes.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +37,7 @@ impl Page {
             token: cursor.token.clone(),
         };
         let page = retrying(TransferError::is_brief, |_| {
-            source.list(source.everything(), &from)
+            source.list(source.list_all_request(), &from)
         })
         .await?;
         let next = page.next.map(|next| PassCursor {

@@ -1,10 +1,12 @@
-//! The steps around each key's copy from MinIO's volume: checking the free space and, in a release,
-//! deleting MinIO's files.
+//! The steps around each key's copy from the drive folders of a stopped MinIO (its *volume*), which
+//! may share a disk with this store. Space is reserved before the copy. In a *release*, MinIO's
+//! files are deleted after it.
 //!
 //! A key's files are deleted only after each of its versions was read back here, or was replaced or
-//! deleted by a client, and all fragments here are intact. The key is detached from the import
-//! first, so that its absence from the volume is never mistaken for a delete. A second round
-//! handles the keys that lacked space or waited for a repair.
+//! deleted by a client, and all fragments here are intact. The key is first *detached* from the
+//! import, which then ignores it, so that its absence from the volume is never mistaken for a
+//! delete. A second round over the bucket handles the keys that lacked space or waited for a
+//! repair.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,7 +18,7 @@ use holdfast_minio::Summary;
 use holdfast_workers::healing::verify::first_damage;
 
 use super::release::require_stopped;
-use super::space::{Claim, MEASUREMENT_LAG, Space, needed_bytes};
+use super::space::{MEASUREMENT_LAG, Reservation, Space, needed_bytes};
 use crate::Engine;
 use crate::import::choices::Outcome;
 use crate::import::source::Source;
@@ -41,7 +43,7 @@ pub(crate) struct VolumePass {
 }
 
 pub(crate) enum Admission {
-    Granted(Option<Claim>),
+    Granted(Option<Reservation>),
     Skipped(Outcome),
 }
 
@@ -70,7 +72,7 @@ impl VolumePass {
         );
         if !releases && !facts.has_fit && job.pass.saved.unfit_bytes == 0 {
             facts.has_fit = space
-                .promise(needed_bytes(job.total_versions, job.total_bytes))
+                .reserve_bucket(needed_bytes(job.total_versions, job.total_bytes))
                 .await;
         }
         if job.pass.is_second_round {
@@ -85,7 +87,7 @@ impl VolumePass {
         }))
     }
 
-    /// Claims the space for the key's missing versions.
+    /// Reserves the space for the key's missing versions.
     pub(crate) async fn admit(
         &self,
         sync: &KeySync<'_>,
@@ -106,17 +108,17 @@ impl VolumePass {
             return Ok(Admission::Granted(None));
         }
         if self.copies
-            && let Some(claim) = self.space.claim(bytes).await
+            && let Some(reservation) = self.space.reserve_key(bytes).await
         {
-            return Ok(Admission::Granted(Some(claim)));
+            return Ok(Admission::Granted(Some(reservation)));
         }
         let [bucket, key] = [&source.remote_name, key].map(str::to_owned);
-        let obstacle = self
-            .volume
-            .with(move |volume| match volume.versions(&bucket, &key) {
-                Ok(versions) => versions.into_iter().find_map(|it| it.obstacle),
-                Err(error) => Some(error.to_string()),
-            });
+        let obstacle =
+            self.volume
+                .run_blocking(move |volume| match volume.versions(&bucket, &key) {
+                    Ok(versions) => versions.into_iter().find_map(|it| it.obstacle),
+                    Err(error) => Some(error.to_string()),
+                });
         Ok(Admission::Skipped(match obstacle.await? {
             Some(reason) => sync.leave_out(&TransferError::Refused(reason)).await?,
             None => Outcome {
@@ -179,7 +181,7 @@ impl VolumePass {
         let [bucket, key] = [&source.remote_name, sync.key].map(str::to_owned);
         match self
             .volume
-            .with(move |it| it.remove_key(&bucket, &key, &verified))
+            .run_blocking(move |it| it.remove_key(&bucket, &key, &verified))
             .await?
         {
             Err(holdfast_minio::Error::Object(reason)) => Ok(problem(reason)),
@@ -218,7 +220,7 @@ impl Engine {
             bytes,
             objects: None,
         };
-        let taken = seen
+        let imported_bytes = seen
             .get(QUOTA)
             .and_then(|it| it.here.as_ref()?.parse().ok());
         let current = self.metadata.bucket(&import.name).await?.quota;
@@ -226,11 +228,11 @@ impl Engine {
         let bytes = match is_copying {
             true => None,
             false => volume
-                .with(move |it| it.bucket(&name))
+                .run_blocking(move |it| it.bucket(&name))
                 .await??
                 .quota_bytes(),
         };
-        if current == of_bytes(bytes) || !current.is_none() && current != of_bytes(taken) {
+        if current == of_bytes(bytes) || !current.is_none() && current != of_bytes(imported_bytes) {
             return Ok(());
         }
         if let Some(bytes) = bytes {
@@ -271,7 +273,7 @@ async fn has_record(sync: &KeySync<'_>) -> Result<bool> {
         .is_some())
 }
 
-/// The space that the copy of a key claims.
+/// Returns the space to reserve for the copy of a key.
 pub(crate) fn missing_bytes(theirs: &[Version], state: &KeyState) -> u64 {
     let missing = missing_versions(theirs, state).into_iter();
     missing.map(|it| needed_bytes(1, it.size)).sum()

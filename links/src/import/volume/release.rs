@@ -1,5 +1,10 @@
-//! The checks before a *release*, which deletes MinIO's files once they are copied, and the
-//! retirement of MinIO's volume.
+//! Checks whether a release may start, and retires MinIO's volume afterwards.
+//!
+//! The *volume* is the set of drive folders of a stopped MinIO. A *release* deletes MinIO's files
+//! once they are imported, so it can't be undone, and any *obstacle* keeps it from starting.
+//! *Retiring* renames MinIO's own folder, so that the drives no longer count as MinIO's. A *link*
+//! is the stored address of an import's source. A *takeover* is `holdfast server` running on
+//! MinIO's own drives.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -167,7 +172,7 @@ impl Engine {
         Ok(Takeover {
             link,
             activity: volume.activity().await?,
-            buckets: volume.with(Volume::buckets).await??,
+            buckets: volume.run_blocking(Volume::buckets).await??,
             volume,
             imports,
         })
@@ -282,7 +287,10 @@ impl Engine {
 
     /// Returns the obstacles that concern the whole volume.
     async fn obstacles(&self, takeover: &Takeover<'_>) -> Result<Vec<String>> {
-        let removable = takeover.volume.with(Volume::check_removable).await?;
+        let removable = takeover
+            .volume
+            .run_blocking(Volume::check_removable)
+            .await?;
         let mut obstacles = Vec::new();
         for check in [
             self.require_all_drives().await,
@@ -356,9 +364,9 @@ impl Engine {
                 let line = |it| format!("bucket {}: the setting {it} was skipped", import.name);
                 lines.extend(skipped.map(line));
             }
-            lines.extend(self.given_up(import).await?);
+            lines.extend(self.accepted_differences(import).await?);
         }
-        for name in takeover.volume.with(buckets_with_keys).await?? {
+        for name in takeover.volume.run_blocking(buckets_with_keys).await?? {
             if takeover.imports.iter().all(|it| it.source_bucket() != name) {
                 lines.push(format!("bucket {name} has objects and no import"));
             }
@@ -367,7 +375,7 @@ impl Engine {
     }
 
     /// The differences that an operator has accepted.
-    async fn given_up(&self, import: &Import) -> Result<Vec<String>> {
+    async fn accepted_differences(&self, import: &Import) -> Result<Vec<String>> {
         let (name, pair) = (&import.name, Pair::import(import.bucket));
         let (mut lines, mut count, mut after) = (Vec::new(), 0, None);
         loop {
@@ -403,7 +411,9 @@ impl Engine {
     pub async fn volume_leftovers(&self, link: &str) -> Result<Leftovers> {
         let is_own = |name: &str| name.starts_with("_holdfast") || name.starts_with(".holdfast");
         let volume = self.volume_at(link).await?;
-        Ok(volume.with(move |it| it.leftovers(is_own)).await??)
+        Ok(volume
+            .run_blocking(move |it| it.leftovers(is_own))
+            .await??)
     }
 
     /// Retires a link's volume and removes the link, unless buckets are still in use.
@@ -416,9 +426,12 @@ impl Engine {
             left_out: self.left_out(&takeover).await?,
             ..VolumeEnd::default()
         };
-        (end.kept_buckets, end.buckets_in_use) =
-            (takeover.volume.with(buckets_with_keys).await??.into_iter())
-                .partition(|name| finished.iter().any(|it| it.source_bucket() == name));
+        (end.kept_buckets, end.buckets_in_use) = (takeover
+            .volume
+            .run_blocking(buckets_with_keys)
+            .await??
+            .into_iter())
+        .partition(|name| finished.iter().any(|it| it.source_bucket() == name));
         end.buckets_in_use
             .extend(open.iter().map(|it| it.source_bucket().to_owned()));
         end.buckets_in_use.sort();
@@ -429,7 +442,7 @@ impl Engine {
                 return Err(TransferError::Refused(obstacles.join("; ")));
             }
             self.metadata.remove_link(link).await?;
-            end.renamed = takeover.volume.with(Volume::retire).await??;
+            end.renamed = takeover.volume.run_blocking(Volume::retire).await??;
         }
         Ok(end)
     }

@@ -1,4 +1,8 @@
 //! The link to one node: its address, its connection pools, and its latest status.
+//!
+//! The node is polled every second. Its *view* is the status that it returned, and its *session* is
+//! a random id of its current start. Each request names the *epoch* of this process's database, so
+//! that the node can refuse a database that was replaced.
 
 mod marks;
 mod pools;
@@ -28,8 +32,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use self::pools::{IDLE_TIMEOUT, Pools};
+use super::request_body::OutgoingBody;
 use super::round_trips::RoundTrips;
-use super::sent::Sent;
 use super::{Member, RequestError};
 use crate::message::{
     ASSESSES, DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
@@ -38,11 +42,11 @@ use crate::server::EPOCH;
 
 /// A node gave no response, or an unusable one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("node {node} at {address} {why}")]
+#[error("node {node} at {address} {reason}")]
 pub struct Unreached {
     node: String,
     address: String,
-    why: String,
+    reason: String,
 }
 
 /// The connections to one node and its observed state.
@@ -51,43 +55,43 @@ pub(super) struct Link {
     peers: PeerIdentity,
     /// The connections, and the generation of the credentials with which they were opened.
     pool: Mutex<Option<(u64, Arc<Pools>)>>,
-    seen: Mutex<Seen>,
+    poll_state: Mutex<PollState>,
     /// The epoch of this process's database, which every request names.
     epoch: Mutex<Option<HeaderValue>>,
     /// The count of failed polls. Requests that wait for the node watch it, and fail when the node
     /// stops responding.
-    silence: watch::Sender<Silence>,
+    failed_polls: watch::Sender<FailedPolls>,
 }
 
 /// A series of consecutive failed polls.
 #[derive(Debug, Clone, Copy, Default)]
-struct Silence {
+struct FailedPolls {
     /// Distinguishes this series from earlier ones.
-    row: u64,
-    looks: u32,
+    series: u64,
+    count: u32,
 }
 
-impl Silence {
+impl FailedPolls {
     /// Whether enough polls have failed since `before` for the node to count as offline.
-    fn is_away_since(self, before: Self) -> bool {
-        let heard_then = if self.row == before.row {
-            before.looks
+    fn is_offline_since(self, before: Self) -> bool {
+        let count_before = if self.series == before.series {
+            before.count
         } else {
             0
         };
-        self.looks >= heard_then.saturating_add(FAILURES)
+        self.count >= count_before.saturating_add(MAX_FAILED_POLLS)
     }
 }
 
 /// The results of the recent polls.
 #[derive(Debug, Default)]
-struct Seen {
+struct PollState {
     view: Option<Arc<NodeView>>,
     clock: Option<NodeClock>,
     round_trips: RoundTrips,
     /// Number of failed polls since the last successful one, and the last error.
     failed: u32,
-    why: String,
+    reason: String,
 }
 
 /// A reading of a node's own clock.
@@ -95,18 +99,18 @@ struct Seen {
 struct NodeClock {
     session: u64,
     running_ms: u64,
-    /// The reading was taken between `asked` and `heard`.
-    asked: Instant,
-    heard: Instant,
+    /// The reading was taken between `requested_at` and `received_at`.
+    requested_at: Instant,
+    received_at: Instant,
 }
 
 impl NodeClock {
-    fn of(view: &NodeView, asked: Instant) -> Self {
+    fn of(view: &NodeView, started: Instant) -> Self {
         Self {
             session: view.session,
             running_ms: view.running_ms,
-            asked,
-            heard: Instant::now(),
+            requested_at: started,
+            received_at: Instant::now(),
         }
     }
 
@@ -124,9 +128,9 @@ impl Link {
             member: member.clone(),
             peers: peers.clone(),
             pool: Mutex::default(),
-            seen: Mutex::default(),
+            poll_state: Mutex::default(),
             epoch: Mutex::default(),
-            silence: watch::Sender::default(),
+            failed_polls: watch::Sender::default(),
         }
     }
 
@@ -134,8 +138,8 @@ impl Link {
     fn pools(&self) -> Result<Arc<Pools>, Unreached> {
         let generation = self.peers.generation();
         let mut pool = self.pool.lock();
-        if let Some((made_under, pool)) = &*pool
-            && *made_under == generation
+        if let Some((pool_generation, pool)) = &*pool
+            && *pool_generation == generation
         {
             return Ok(Arc::clone(pool));
         }
@@ -146,8 +150,8 @@ impl Link {
             wire,
             authority: address.authority.clone(),
         };
-        let made = Arc::new(Pools::new(&connector));
-        Ok(Arc::clone(&pool.insert((generation, made)).1))
+        let pools = Arc::new(Pools::new(&connector));
+        Ok(Arc::clone(&pool.insert((generation, pools)).1))
     }
 
     fn use_epoch(&self, epoch: Epoch) {
@@ -164,45 +168,48 @@ impl Link {
     }
 
     /// Polls the node's status.
-    pub(super) async fn look(&self) {
+    pub(super) async fn poll(&self) {
         let pools = self.pools().inspect(|it| it.reads.close_idle(IDLE_TIMEOUT));
         let received_bytes = || pools.as_ref().map_or(0, |it| it.reads.received_bytes());
-        let (asked, received_before) = (Instant::now(), received_bytes());
-        let answer = self.ask_view().await;
-        let mut seen = self.seen.lock();
-        match answer {
+        let (started, received_before) = (Instant::now(), received_bytes());
+        let response = self.request_status().await;
+        let mut state = self.poll_state.lock();
+        match response {
             Ok(view) => {
-                seen.round_trips.record(asked.elapsed(), received_bytes());
+                state
+                    .round_trips
+                    .record(started.elapsed(), received_bytes());
                 if let Ok(pools) = &pools
-                    && seen.round_trips.is_far()
+                    && state.round_trips.is_far()
                 {
                     pools.reads.keep_ready();
                 }
-                *seen = Seen {
-                    round_trips: std::mem::take(&mut seen.round_trips),
-                    clock: Some(NodeClock::of(&view, asked)),
+                *state = PollState {
+                    round_trips: std::mem::take(&mut state.round_trips),
+                    clock: Some(NodeClock::of(&view, started)),
                     view: Some(Arc::new(view)),
-                    ..Seen::default()
+                    ..PollState::default()
                 };
-                self.silence.send_if_modified(|silence| {
-                    let was_silent = silence.looks > 0;
-                    if was_silent {
-                        let row = silence.row + 1;
-                        *silence = Silence { row, looks: 0 };
+                self.failed_polls.send_if_modified(|failed_polls| {
+                    let had_failed = failed_polls.count > 0;
+                    if had_failed {
+                        let series = failed_polls.series + 1;
+                        *failed_polls = FailedPolls { series, count: 0 };
                     }
-                    was_silent
+                    had_failed
                 });
             }
             // A saturated link delays the response, but a node whose blocks still arrive is not
             // offline.
-            Err(_) if asked.elapsed() >= LOOK_DEADLINE && received_bytes() > received_before => {
-                seen.failed = seen.failed.max(1);
+            Err(_) if started.elapsed() >= POLL_TIMEOUT && received_bytes() > received_before => {
+                state.failed = state.failed.max(1);
             }
             Err(error) => {
-                self.silence
-                    .send_modify(|silence| silence.looks = silence.looks.saturating_add(1));
-                seen.failed = seen.failed.saturating_add(1);
-                seen.why = error.to_string();
+                self.failed_polls.send_modify(|failed_polls| {
+                    failed_polls.count = failed_polls.count.saturating_add(1)
+                });
+                state.failed = state.failed.saturating_add(1);
+                state.reason = error.to_string();
             }
         }
     }
@@ -210,65 +217,75 @@ impl Link {
     /// Adds a delete's send time and expiry time to its headers, on the node's own clock. That
     /// clock is known only to within the round trip of the last poll. The send time therefore uses
     /// the latest possible value, and the expiry is counted from the earliest.
-    pub(super) async fn date(&self, headers: &mut HeaderMap) -> Result<(), Unreached> {
-        let known = self.seen.lock().clock;
+    pub(super) async fn add_deadline_headers(
+        &self,
+        headers: &mut HeaderMap,
+    ) -> Result<(), Unreached> {
+        let known = self.poll_state.lock().clock;
         let clock = match known {
             Some(clock) => clock,
             None => {
-                let asked = Instant::now();
-                NodeClock::of(&self.ask_view().await?, asked)
+                let started = Instant::now();
+                NodeClock::of(&self.request_status().await?, started)
             }
         };
-        headers.insert(SENT, clock.after(clock.asked.elapsed() + ROUNDED));
-        let wanted_for = clock.heard.elapsed() + DELETE_WANTED_FOR;
+        headers.insert(
+            SENT,
+            clock.after(clock.requested_at.elapsed() + CLOCK_ROUNDING),
+        );
+        let wanted_for = clock.received_at.elapsed() + DELETE_WANTED_FOR;
         headers.insert(WANTED_UNTIL, clock.after(wanted_for));
         Ok(())
     }
 
     /// Returns the node's latest status, or the reason why it counts as offline.
     pub(super) fn view(&self) -> Result<Arc<NodeView>, String> {
-        let seen = self.seen.lock();
-        match &seen.view {
-            Some(view) if seen.failed < FAILURES => Ok(Arc::clone(view)),
-            _ if seen.why.is_empty() => Err(format!(
+        let state = self.poll_state.lock();
+        match &state.view {
+            Some(view) if state.failed < MAX_FAILED_POLLS => Ok(Arc::clone(view)),
+            _ if state.reason.is_empty() => Err(format!(
                 "node {} has not been contacted yet",
                 self.member.name
             )),
-            _ => Err(seen.why.clone()),
+            _ => Err(state.reason.clone()),
         }
     }
 
     /// Whether the last poll succeeded, so that the state of the node's drives is current.
-    pub(super) fn has_answered(&self) -> bool {
-        self.seen.lock().failed == 0
+    pub(super) fn has_responded(&self) -> bool {
+        self.poll_state.lock().failed == 0
     }
 
     /// Whether the last poll was answered by the node process with this session id.
     pub(super) fn reaches_session(&self, session: u64) -> bool {
-        let seen = self.seen.lock();
-        seen.failed == 0 && seen.view.as_ref().is_some_and(|it| it.session == session)
+        let state = self.poll_state.lock();
+        state.failed == 0 && state.view.as_ref().is_some_and(|it| it.session == session)
     }
 
     /// Returns the round-trip measurements, or `None` while the node counts as offline.
     pub(super) fn round_trip(&self) -> Option<RoundTrip> {
-        let seen = self.seen.lock();
-        let shortest = seen.round_trips.shortest()?;
-        let NodeClock { asked, heard, .. } = seen.clock?;
-        (seen.failed < FAILURES).then(|| RoundTrip {
+        let state = self.poll_state.lock();
+        let shortest = state.round_trips.shortest()?;
+        let NodeClock {
+            requested_at: started,
+            received_at,
+            ..
+        } = state.clock?;
+        (state.failed < MAX_FAILED_POLLS).then(|| RoundTrip {
             shortest,
-            queueing: (heard - asked).saturating_sub(shortest),
-            age: asked.elapsed(),
+            queueing: (received_at - started).saturating_sub(shortest),
+            age: started.elapsed(),
         })
     }
 
     /// Returns the node's latest status, even if it is offline now.
     pub(super) fn last_view(&self) -> Option<Arc<NodeView>> {
-        self.seen.lock().view.clone()
+        self.poll_state.lock().view.clone()
     }
 
-    pub(super) async fn ask_view(&self) -> Result<NodeView, Unreached> {
-        let asked = timeout(LOOK_DEADLINE, self.read_json(&format!("node?{ASSESSES}"))).await;
-        let view: NodeView = asked.map_err(|_| self.silent(LOOK_DEADLINE))??;
+    pub(super) async fn request_status(&self) -> Result<NodeView, Unreached> {
+        let started = timeout(POLL_TIMEOUT, self.read_json(&format!("node?{ASSESSES}"))).await;
+        let view: NodeView = started.map_err(|_| self.timed_out(POLL_TIMEOUT))??;
         if !at_least(&view.version, OLDEST_PEER) {
             Err(self.unreached(format!(
                 "runs release {}, which is older than {OLDEST_PEER}: restart it with release {OURS}",
@@ -285,34 +302,42 @@ impl Link {
     }
 
     /// Sends `GET /v1/WHAT` and parses the JSON response.
-    pub(super) async fn read_json<T: DeserializeOwned>(&self, what: &str) -> Result<T, Unreached> {
-        let path = format!("/v{PROTOCOL}/{what}");
-        let answer = self.ask(Method::GET, &path, |_| {}, Sent::nothing()).await;
-        self.json(answer).await
+    pub(super) async fn read_json<T: DeserializeOwned>(
+        &self,
+        endpoint: &str,
+    ) -> Result<T, Unreached> {
+        let path = format!("/v{PROTOCOL}/{endpoint}");
+        let response = self
+            .send(Method::GET, &path, |_| {}, OutgoingBody::empty())
+            .await;
+        self.json(response).await
     }
 
     /// Sends `POST /v1/WHAT` with a JSON body and parses the JSON response.
-    pub(super) async fn tell<T: DeserializeOwned>(
+    pub(super) async fn post_json<T: DeserializeOwned>(
         &self,
-        what: &str,
+        endpoint: &str,
         message: &impl Serialize,
     ) -> Result<T, Unreached> {
         let message = serde_json::to_vec(message).expect("messages are maps with text keys");
-        let path = format!("/v{PROTOCOL}/{what}");
-        let sent = Sent::Whole(message.into());
-        let answer = self.ask(Method::POST, &path, |_| {}, sent).await;
-        self.json(answer).await
+        let path = format!("/v{PROTOCOL}/{endpoint}");
+        let sent = OutgoingBody::Buffered(message.into());
+        let response = self.send(Method::POST, &path, |_| {}, sent).await;
+        self.json(response).await
     }
 
     /// Lists a page of a drive's fragments.
-    pub(super) async fn listed(
+    pub(super) async fn list_page(
         &self,
         path: &str,
         drive: DriveId,
     ) -> Result<Vec<String>, StoreError> {
-        match self.ask(Method::GET, path, |_| {}, Sent::nothing()).await {
-            Ok(answer) => {
-                let ids = self.json(Ok(answer)).await;
+        match self
+            .send(Method::GET, path, |_| {}, OutgoingBody::empty())
+            .await
+        {
+            Ok(response) => {
+                let ids = self.json(Ok(response)).await;
                 ids.map_err(|error| io_error(drive, error))
             }
             Err(RequestError::Failed(Failure::Unavailable { state, reason })) => {
@@ -333,9 +358,9 @@ impl Link {
 
     async fn json<T: DeserializeOwned>(
         &self,
-        answer: Result<Response<Incoming>, RequestError>,
+        response: Result<Response<Incoming>, RequestError>,
     ) -> Result<T, Unreached> {
-        let answer = answer.map_err(|error| match error {
+        let response = response.map_err(|error| match error {
             RequestError::Unreached(error) => error,
             RequestError::Failed(Failure::Invalid { message }) => {
                 self.unreached(format!("says: {message}"))
@@ -344,31 +369,34 @@ impl Link {
                 self.unreached(format!("refused the request: {failure:?}"))
             }
         })?;
-        let body = self.whole(answer.into_body()).await?;
+        let body = self.read_body(response.into_body()).await?;
         let read = serde_json::from_slice(&body);
         read.map_err(|error| self.unreached(format!("sent an invalid response: {error}")))
     }
 
     /// Sends a request with the standard timeout.
-    pub(super) async fn ask(
+    pub(super) async fn send(
         &self,
         method: Method,
         path: &str,
         headers: impl FnOnce(&mut HeaderMap),
-        body: Sent,
+        body: OutgoingBody,
     ) -> Result<Response<Incoming>, RequestError> {
-        let asked = timeout(DEADLINE, self.ask_long(method, path, headers, body));
-        let late = |_| RequestError::Unreached(self.silent(DEADLINE));
-        asked.await.map_err(late)?
+        let started = timeout(
+            DEADLINE,
+            self.send_without_timeout(method, path, headers, body),
+        );
+        let late = |_| RequestError::Unreached(self.timed_out(DEADLINE));
+        started.await.map_err(late)?
     }
 
     /// Sends a request without a timeout. The caller decides how long to wait.
-    pub(super) async fn ask_long(
+    pub(super) async fn send_without_timeout(
         &self,
         method: Method,
         path: &str,
         headers: impl FnOnce(&mut HeaderMap),
-        body: Sent,
+        body: OutgoingBody,
     ) -> Result<Response<Incoming>, RequestError> {
         let mut head = self.head(method, headers);
         let len = body.size_hint().exact().unwrap_or_default();
@@ -380,26 +408,26 @@ impl Link {
             .pools()
             .map_err(RequestError::Unreached)?
             .for_path(path);
-        let answer = self.unless_silent(pool.request(request)).await?;
-        if answer.status().is_success() {
-            return Ok(answer);
+        let response = self.unless_unresponsive(pool.request(request)).await?;
+        if response.status().is_success() {
+            return Ok(response);
         }
-        let status = answer.status();
-        let body = self.whole(answer.into_body()).await;
+        let status = response.status();
+        let body = self.read_body(response.into_body()).await;
         Err(failure(status, &body.map_err(RequestError::Unreached)?))
     }
 
     /// Call before a read that may be the first of many. If the node is far, this opens connections
     /// for the later reads.
     pub(super) fn expect_more_reads(&self) {
-        let is_far = self.seen.lock().round_trips.is_far();
+        let is_far = self.poll_state.lock().round_trips.is_far();
         if is_far && let Ok(pools) = self.pools() {
             pools.reads.prepare_growth();
         }
     }
 
     /// Sends a GET whose body is read without a copy. Returns `None` if it has to be repeated with
-    /// [`Link::ask`].
+    /// [`Link::send`].
     pub(super) async fn get_direct(
         &self,
         path: &str,
@@ -407,11 +435,11 @@ impl Link {
     ) -> Result<Option<Response<DirectBody>>, RequestError> {
         let head = self.signed(self.head(Method::GET, headers), path);
         let pool = Arc::clone(&self.pools().map_err(RequestError::Unreached)?.reads);
-        let response = timeout(DEADLINE, self.unless_silent(pool.get(&head))).await;
-        match response.map_err(|_| RequestError::Unreached(self.silent(DEADLINE)))?? {
+        let response = timeout(DEADLINE, self.unless_unresponsive(pool.get(&head))).await;
+        match response.map_err(|_| RequestError::Unreached(self.timed_out(DEADLINE)))?? {
             Some(mut response) if !response.status().is_success() => {
                 let mut body = vec![0; response.body().remaining_bytes().min(MAX_JSON_BYTES)];
-                self.unless_silent(response.body_mut().read_exact(&mut body))
+                self.unless_unresponsive(response.body_mut().read_exact(&mut body))
                     .await?;
                 Err(failure(response.status(), &body))
             }
@@ -441,37 +469,37 @@ impl Link {
         head
     }
 
-    async fn unless_silent<T, E: std::error::Error>(
+    async fn unless_unresponsive<T, E: std::error::Error>(
         &self,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, RequestError> {
-        let mut silence = self.silence.subscribe();
-        let before = *silence.borrow();
+        let mut failed_polls = self.failed_polls.subscribe();
+        let before = *failed_polls.borrow();
         let response = tokio::select! {
-            response = request => response.map_err(|error| self.unreached(said_by(&error))),
-            _ = silence.wait_for(|now| now.is_away_since(before)) => {
+            response = request => response.map_err(|error| self.unreached(describe_cause(&error))),
+            _ = failed_polls.wait_for(|now| now.is_offline_since(before)) => {
                 Err(self.unreached("has stopped responding"))
             }
         };
         response.map_err(RequestError::Unreached)
     }
 
-    async fn whole(&self, body: Incoming) -> Result<Bytes, Unreached> {
+    async fn read_body(&self, body: Incoming) -> Result<Bytes, Unreached> {
         let body = Limited::new(body, MAX_JSON_BYTES).collect().await;
         let body =
             body.map_err(|error| self.unreached(format!("closed the connection: {error}")))?;
         Ok(body.to_bytes())
     }
 
-    fn silent(&self, after: Duration) -> Unreached {
+    fn timed_out(&self, after: Duration) -> Unreached {
         self.unreached(format!("did not respond within {} s", after.as_secs()))
     }
 
-    fn unreached(&self, why: impl ToString) -> Unreached {
+    fn unreached(&self, reason: impl ToString) -> Unreached {
         Unreached {
             node: self.member.name.clone(),
             address: self.member.address.to_string(),
-            why: why.to_string(),
+            reason: reason.to_string(),
         }
     }
 }
@@ -482,7 +510,7 @@ fn failure(status: StatusCode, body: &[u8]) -> RequestError {
 }
 
 /// Describes the innermost cause of an error. The outer errors add no information.
-fn said_by(error: &dyn std::error::Error) -> String {
+fn describe_cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;
@@ -492,12 +520,12 @@ fn said_by(error: &dyn std::error::Error) -> String {
 
 /// Number of failed polls after which a node counts as offline and its pending requests fail. A
 /// single poll may be lost by chance.
-const FAILURES: u32 = 2;
+const MAX_FAILED_POLLS: u32 = 2;
 /// Timeout for a poll.
-const LOOK_DEADLINE: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the head of a response. A sleeping disk needs ten seconds to spin up.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The maximum rounding error of two clocks with millisecond resolution.
-const ROUNDED: Duration = Duration::from_millis(2);
+const CLOCK_ROUNDING: Duration = Duration::from_millis(2);
 /// Maximum size of a JSON response.
 const MAX_JSON_BYTES: usize = 16 << 20;

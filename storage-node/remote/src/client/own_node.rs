@@ -3,7 +3,8 @@
 //! The node is still polled over the network, which authenticates both sides. Its drives are used
 //! directly only while the last poll of the member's address returned the node's random session id.
 //! A cloned, removed or revoked machine therefore loses access to its own drives, as it does to all
-//! others. Each read and write passes the node's epoch and fence checks.
+//! others. Each read and write still passes the node's checks against outdated databases and former
+//! lease holders.
 
 use std::sync::{Arc, Weak};
 
@@ -15,7 +16,7 @@ use http::Method;
 
 use super::link::Link;
 use super::zones::Zone;
-use super::{RemoteStore, name_generation};
+use super::{RemoteStore, add_generation_header};
 use crate::server::NodeApi;
 
 impl RemoteStore {
@@ -38,7 +39,7 @@ impl RemoteStore {
             return Ok(None);
         };
         let generation = self.generation.filter(|_| method == Method::PUT);
-        let head = link.head(method, |headers| name_generation(generation, headers));
+        let head = link.head(method, |headers| add_generation_header(generation, headers));
         let store = node.admit(drive, Some(id), &head).await;
         store
             .map(Some)

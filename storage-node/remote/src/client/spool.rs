@@ -4,6 +4,10 @@
 //! Rendezvous hashing assigns each chunk to a node, so all processes agree as long as they see the
 //! same nodes. A node that is unresponsive, failing or of an older release is skipped for a while,
 //! and its chunks are read from their source.
+//!
+//! A *chunk* is a fixed-size range of a blob. A reader that finds a block missing gets a *claim* on
+//! it: it reads the block from the source and uploads it, while other readers wait. Claims expire
+//! unless they are renewed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;
@@ -24,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Shared;
 use super::batch::Batch;
 use super::link::Link;
-use super::sent::Sent;
+use super::request_body::OutgoingBody;
 use crate::frame::{FrameError, Frames, checksum};
 use crate::message::PROTOCOL;
 use crate::spool::{
@@ -64,7 +68,7 @@ struct SpoolNode {
 struct NodeState {
     held: HashSet<u64>,
     /// The next renewal, without its `held`.
-    news: Renewal,
+    next_renewal: Renewal,
     is_renewing: bool,
     delivered_at: Option<Instant>,
     failed_at: Option<Instant>,
@@ -80,15 +84,15 @@ impl RemoteSpool {
     }
 
     fn node_of(&self, blob: BlobId, chunk: u64) -> Option<Arc<SpoolNode>> {
-        let seen = Arc::clone(&self.shared.seen.read());
-        let (drives, key) = (seen.drives_in(&self.region), block_number(blob, chunk));
+        let states = Arc::clone(&self.shared.drive_states.read());
+        let (drives, key) = (states.drives_in(&self.region), block_number(blob, chunk));
         let online = drives.iter().filter(|it| it.state == DriveState::Online);
         let drive = online.max_by_key(|drive| {
             let mut name = Crc64::default();
             name.update(drive.node.as_bytes());
             mix(name.finalize() ^ mix(key))
         })?;
-        let (link, mut nodes) = (&seen.places.get(&drive.id)?.link, self.nodes.lock());
+        let (link, mut nodes) = (&states.routes.get(&drive.id)?.link, self.nodes.lock());
         if nodes
             .get(link.name())
             .is_none_or(|it| !Arc::ptr_eq(&it.link, link))
@@ -137,7 +141,9 @@ impl Spool for RemoteSpool {
         let found = claim.node.unless_failing(silence, request).await?;
         claim.is_held = found.contains(&Spooled::Claimed);
         if claim.is_held {
-            claim.node.tell(|state| state.held.extend([claim.id]));
+            claim
+                .node
+                .update_state(|state| state.held.extend([claim.id]));
         }
         Some((found, Box::new(claim)))
     }
@@ -146,7 +152,7 @@ impl Spool for RemoteSpool {
         let nodes = (0..len.div_ceil(CHUNK_BYTES)).filter_map(|chunk| self.node_of(blob, chunk));
         let nodes = BTreeMap::from_iter(nodes.map(|it| (it.link.name().to_owned(), it)));
         for node in nodes.values() {
-            node.tell(|state| state.news.released.push(blob));
+            node.update_state(|state| state.next_renewal.released.push(blob));
         }
     }
 }
@@ -162,9 +168,9 @@ impl SpoolNode {
     ) -> Option<T> {
         let (began, mut request) = (Instant::now(), pin!(request));
         let mut deadline = began + silence;
-        let done = loop {
-            if let Ok(done) = timeout_at(deadline, &mut request).await {
-                break done;
+        let result = loop {
+            if let Ok(result) = timeout_at(deadline, &mut request).await {
+                break result;
             }
             let delivered_at = self.state.lock().delivered_at.unwrap_or(began);
             deadline = (delivered_at + silence).min(began + DEADLINE);
@@ -172,11 +178,11 @@ impl SpoolNode {
                 break None;
             }
         };
-        match done {
+        match result {
             Some(_) => self.note_delivery(),
             None => self.fail(),
         }
-        done
+        result
     }
 
     fn note_delivery(&self) {
@@ -184,13 +190,13 @@ impl SpoolNode {
     }
 
     async fn look_up(self: &Arc<Self>, blob: BlobId, lookup: &Lookup) -> Option<Vec<Spooled>> {
-        let (path, sent) = (
+        let (path, body) = (
             path_of(blob),
-            Sent::Whole(serde_json::to_vec(lookup).ok()?.into()),
+            OutgoingBody::Buffered(serde_json::to_vec(lookup).ok()?.into()),
         );
         let response = self
             .link
-            .ask_long(Method::POST, &path, |_| {}, sent)
+            .send_without_timeout(Method::POST, &path, |_| {}, body)
             .await
             .ok()?;
         let (mut frames, mut found) = (Frames::new(response.into_body()), Vec::new());
@@ -205,9 +211,9 @@ impl SpoolNode {
                 HERE => match frames.block(block_number(blob, extent.offset), extent.len as usize).await {
                     Ok(block) => Spooled::Here(block),
                     Err(error) => {
-                        if matches!(error, FrameError::Changed(_)) {
+                        if matches!(error, FrameError::Corrupted(_)) {
                             tracing::warn!(node = self.link.name(), %blob, "a block in the spool is damaged: reading its source");
-                            self.tell(|state| state.news.damaged.push(blob));
+                            self.update_state(|state| state.next_renewal.damaged.push(blob));
                         }
                         return None;
                     }
@@ -239,9 +245,12 @@ impl SpoolNode {
         let ((sender, batches), len) = (mpsc::channel(1), batch.remaining() as u64);
         sender.try_send(batch).ok()?;
         let path = path_of(blob);
-        let stored = self
-            .link
-            .ask_long(Method::PUT, &path, |_| {}, Sent::made(batches, len));
+        let stored = self.link.send_without_timeout(
+            Method::PUT,
+            &path,
+            |_| {},
+            OutgoingBody::streamed(batches, len),
+        );
         stored.await.ok().map(drop)
     }
 
@@ -254,7 +263,7 @@ impl SpoolNode {
     }
 
     /// Changes the state, and starts the renewals that report it.
-    fn tell(self: &Arc<Self>, change: impl FnOnce(&mut NodeState)) {
+    fn update_state(self: &Arc<Self>, change: impl FnOnce(&mut NodeState)) {
         let mut state = self.state.lock();
         change(&mut state);
         // There is no runtime while the process ends.
@@ -273,7 +282,7 @@ impl SpoolNode {
                 return;
             };
             let _claims_pass_to_others =
-                timeout(MAX_SILENCE, self.link.tell::<()>("spool", &renewal)).await;
+                timeout(MAX_SILENCE, self.link.post_json::<()>("spool", &renewal)).await;
         }
     }
 
@@ -282,7 +291,7 @@ impl SpoolNode {
         let held = state.held.iter().copied().collect();
         let renewal = Renewal {
             held,
-            ..std::mem::take(&mut state.news)
+            ..std::mem::take(&mut state.next_renewal)
         };
         let lens = [
             renewal.held.len(),
@@ -327,7 +336,8 @@ impl Drop for RemoteClaim {
     fn drop(&mut self) {
         self.node.state.lock().held.remove(&self.id);
         if self.is_held {
-            self.node.tell(|state| state.news.ended.push(self.id));
+            self.node
+                .update_state(|state| state.next_renewal.ended.push(self.id));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The scrubs' findings that no worker has recorded yet.
 //!
-//! A node has no database, so a worker fetches its findings in batches and records them as debts. A
-//! scrub waits for the worker when the batch is full, and also before it saves its position. A
+//! A node has no database, so a worker fetches its findings in batches and queues them for repair.
+//! A scrub waits for the worker when the batch is full, and also before it saves its position. A
 //! finding that is lost in a crash of the node is therefore found again.
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub struct BadFragment {
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     waiting: Mutex<BTreeSet<BadFragment>>,
-    noted: Notify,
+    acknowledged: Notify,
 }
 
 impl Findings {
@@ -37,17 +37,17 @@ impl Findings {
         self.waiting.lock().iter().cloned().collect()
     }
 
-    pub(super) fn noted(&self, findings: Vec<BadFragment>) {
+    pub(super) fn acknowledge(&self, findings: Vec<BadFragment>) {
         for finding in findings {
             self.waiting.lock().remove(&finding);
         }
-        self.noted.notify_waiters();
+        self.acknowledged.notify_waiters();
     }
 
     async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<(), NotTaken> {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
-            let change = self.noted.notified();
+            let change = self.acknowledged.notified();
             if holds() {
                 return Ok(());
             }
@@ -105,14 +105,14 @@ mod tests {
         assert!(report().await.is_err());
         let mut other = findings.all().remove(0);
         other.is_missing = true;
-        findings.noted(vec![other]);
+        findings.acknowledge(vec![other]);
         assert_eq!(findings.all().len(), BATCH, "another finding was noted");
 
-        let (reported, ()) = tokio::join!(report(), async { findings.noted(findings.all()) });
+        let (reported, ()) = tokio::join!(report(), async { findings.acknowledge(findings.all()) });
         assert_eq!((reported, findings.all().len()), (Ok(()), 1));
         assert!(findings.flush(drive).await.is_err());
         assert_eq!(findings.flush(DriveId::generate()).await, Ok(()));
-        findings.noted(findings.all());
+        findings.acknowledge(findings.all());
         assert_eq!(findings.flush(drive).await, Ok(()));
     }
 }

@@ -4,6 +4,9 @@
 //! Each chunk is a sparse file in a drive's `staging/`, which is never synced and is removed when
 //! the drive is next opened. The [`index`] is in memory. The node verifies nothing: it passes the
 //! checksums from the uploading reader to the other readers.
+//!
+//! A *chunk* is a fixed-size range of a blob. The first reader that misses a block gets a *claim*
+//! to fetch and upload it. The block is *pending* for other readers until then.
 
 mod index;
 
@@ -24,8 +27,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use self::index::{Checksum, Found, Index};
-use super::answer::Answer;
+use self::index::{BlockState, Checksum, Index};
+use super::response_body::ResponseBody;
 use crate::frame::{CHECKSUM_LEN, Frames};
 use crate::message::{Failure, SpoolUsage};
 use crate::spool::{CLAIMED, HERE, LONGEST_WAIT, Lookup, PENDING, Renewal};
@@ -112,7 +115,7 @@ impl Spool {
         &self,
         blob: BlobId,
         lookup: Lookup,
-    ) -> Result<Response<Answer>, Failure> {
+    ) -> Result<Response<ResponseBody>, Failure> {
         check(&lookup.blocks)?;
         let deadline = Instant::now()
             + if lookup.wait == Wait::ForFirst {
@@ -132,16 +135,17 @@ impl Spool {
             }
         }
         let looked_up = self.index.lock().look_up(blob, &lookup, Instant::now());
-        let (file, found) =
+        let (file, block_states) =
             looked_up.ok_or_else(|| unavailable("no drive has space for the spool"))?;
-        let stored = lookup
-            .blocks
-            .iter()
-            .zip(&found)
-            .filter_map(|(extent, found)| match found {
-                Found::Stored(checksum) => Some((*extent, *checksum)),
-                Found::Claimed | Found::Pending => None,
-            });
+        let stored =
+            lookup
+                .blocks
+                .iter()
+                .zip(&block_states)
+                .filter_map(|(extent, block_states)| match block_states {
+                    BlockState::Stored(checksum) => Some((*extent, *checksum)),
+                    BlockState::Claimed | BlockState::Pending => None,
+                });
         let (stored, mut pieces, mut is_read) = (Vec::from_iter(stored), Vec::new(), true);
         if !stored.is_empty() {
             let path = file.clone();
@@ -154,10 +158,10 @@ impl Spool {
                 }
             }
         }
-        let states = found.iter().map(|found| match found {
-            Found::Stored(_) if is_read => HERE,
-            Found::Claimed => CLAIMED,
-            Found::Stored(_) | Found::Pending => PENDING,
+        let states = block_states.iter().map(|block_states| match block_states {
+            BlockState::Stored(_) if is_read => HERE,
+            BlockState::Claimed => CLAIMED,
+            BlockState::Stored(_) | BlockState::Pending => PENDING,
         });
         let states = Bytes::from_iter(states);
         self.count(&lookup.blocks, &states);
@@ -172,7 +176,7 @@ impl Spool {
         &self,
         blob: BlobId,
         body: RequestBody,
-    ) -> Result<Response<Answer>, Failure> {
+    ) -> Result<Response<ResponseBody>, Failure> {
         let mut frames = Frames::new(body);
         let list_len = frames.take(4).await.map_err(Failure::invalid)?.get_u32_le() as usize;
         let list = frames
@@ -209,7 +213,7 @@ impl Spool {
         }
         self.changed.notify_waiters();
         self.remove_files();
-        written.map(|()| Answer::done())
+        written.map(|()| ResponseBody::done())
     }
 
     async fn on_thread<T: Send + 'static>(

@@ -1,5 +1,5 @@
-//! Reads and writes runs, the sorted files of the index. A lookup reads one page. The filter avoids
-//! that read for 99% of absent keys.
+//! Reads and writes runs, the sorted files of the index. A lookup reads one page. A Bloom filter in
+//! memory avoids that read for 99% of absent keys.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(super) struct Run {
     pub(super) shape: Shape,
     file: Arc<dyn DiskFile>,
     path: String,
-    /// The fences, the filter and the trailer.
+    /// The fences (the first key of each page, and the last key), the Bloom filter and the trailer.
     tail: Vec<u8>,
     /// All pages, if the run is short.
     resident: Option<Vec<u8>>,
@@ -180,7 +180,7 @@ impl Cursor {
     pub(super) fn next(&mut self) -> Result<Option<Entry>, Failure> {
         let shape = self.run.shape;
         while self.next < shape.entries {
-            let (page, place) = (self.next / shape.per_page(), self.next % shape.per_page());
+            let (page, slot) = (self.next / shape.per_page(), self.next % shape.per_page());
             let held = (self.pages.len() / PAGE) as u64;
             if page == self.first_page + held {
                 let count = (2 * held).clamp(1, READ_AHEAD_PAGES);
@@ -189,7 +189,7 @@ impl Cursor {
                 self.first_page = page;
                 self.run.read_pages(page, &mut self.pages)?;
             }
-            let at = (page - self.first_page) as usize * PAGE + place as usize * shape.entry_len();
+            let at = (page - self.first_page) as usize * PAGE + slot as usize * shape.entry_len();
             let entry = shape.decode_entry(&self.pages[at..][..shape.entry_len()]);
             self.next += 1;
             if self.after.is_none_or(|after| entry.0 > after) {

@@ -1,4 +1,4 @@
-//! The records that are appended to a segment in one write.
+//! The records that are appended to a *segment* (a log file of small fragments) in one write.
 //!
 //! Short payloads are copied after their record headers and go through the page cache. The whole
 //! pages of long payloads are written with direct I/O from the caller's blocks.
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_types::FragmentHeader;
 
 use crate::disk::{Cache, DiskFile, PAGE};
-use crate::format::segment::{self, ALIGN, FileNote, Place, Tombstone};
+use crate::format::segment::{self, ALIGN, FileNote, RecordOrigin, Tombstone};
 
 /// A buffer of records that starts on a page boundary.
 #[derive(Default)]
@@ -43,13 +43,13 @@ impl Batch {
     /// whole number of pages.
     pub(in crate::drive) fn add_put(
         &mut self,
-        place: Place,
+        origin: RecordOrigin,
         header: &FragmentHeader,
         table: &[u64],
         payload: &[Bytes],
     ) -> u32 {
         let start = self.len();
-        self.add_head(|out| segment::encode_put_head(out, place, header, table));
+        self.add_head(|out| segment::encode_put_head(out, origin, header, table));
         let is_long = segment::is_long(header.len());
         if is_long {
             self.close_page();
@@ -70,12 +70,12 @@ impl Batch {
         (self.len() - start) as u32
     }
 
-    pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) {
-        self.add_head(|out| segment::encode_tombstone(out, place, tombstone));
+    pub(super) fn add_tombstone(&mut self, origin: RecordOrigin, tombstone: &Tombstone) {
+        self.add_head(|out| segment::encode_tombstone(out, origin, tombstone));
     }
 
-    pub(super) fn add_note(&mut self, place: Place, note: &FileNote) {
-        self.add_head(|out| segment::encode_note(out, place, note));
+    pub(super) fn add_note(&mut self, origin: RecordOrigin, note: &FileNote) {
+        self.add_head(|out| segment::encode_note(out, origin, note));
     }
 
     /// Adds raw bytes that are not a record.

@@ -1,5 +1,8 @@
 //! Decides when the log thread checkpoints the index, to bound the index's memory and the replay at
 //! the next opening.
+//!
+//! A *checkpoint* saves the index together with its *horizon*, the position in the log up to which
+//! it is complete. The log's files are called *segments*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -76,7 +79,7 @@ impl Appender {
         match self.index_writer.merge_step() {
             Ok(()) => {}
             Err(WriteError::Damaged(failure)) => drop(core.fail_index(failure)),
-            Err(WriteError::Failed(failure)) => core.note_failure(&failure),
+            Err(WriteError::Failed(failure)) => core.record_failure(&failure),
         }
     }
 
@@ -93,9 +96,9 @@ impl Appender {
         match self.index_writer.checkpoint(&self.segments, horizon) {
             Ok(()) => {
                 self.since_checkpoint = SinceCheckpoint::default();
-                self.look_for_victims = true;
+                self.should_find_victim = true;
             }
-            Err(failure) => self.core.note_failure(&failure),
+            Err(failure) => self.core.record_failure(&failure),
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Adoption: updates a placement when an intact fragment is found on another drive, and the drive
 //! that the placement names lacks it. Such placements occur when the database is rolled back to
 //! before a drain or repair.
+//!
+//! A *placement* records which drive holds each fragment of a blob. A *debt* is a row that queues a
+//! fragment for repair, and a *stray* is a leftover fragment that awaits deletion.
 
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
 use holdfast_types::{
@@ -24,7 +27,7 @@ impl Inventory {
             return Ok(false);
         };
         let index = usize::from(fragment.index.0);
-        let Some(&home) = placed.placement.drives.get(index) else {
+        let Some(&placed_drive) = placed.placement.drives.get(index) else {
             return Ok(false);
         };
         let drives = self.store.known_drives();
@@ -32,8 +35,8 @@ impl Inventory {
             .iter()
             .filter(|it| it.state == DriveState::Online || it.is_full());
         if !online.any(|it| it.id == drive)
-            || !self.is_lacking(home, fragment).await?
-            || !self.is_whole(drive, fragment).await
+            || !self.is_lacking(placed_drive, fragment).await?
+            || !self.is_intact(drive, fragment).await
         {
             return Ok(false);
         }
@@ -62,7 +65,7 @@ impl Inventory {
             generation: fragment.generation,
             settled: vec![Settled {
                 index: fragment.index,
-                from: home,
+                from: placed_drive,
                 to: drive,
             }],
         };
@@ -74,14 +77,14 @@ impl Inventory {
     /// the move.
     async fn is_lacking(
         &self,
-        home: Option<DriveId>,
+        placed_drive: Option<DriveId>,
         fragment: &FragmentId,
     ) -> Result<bool, WorkError> {
-        let Some(home) = home else {
+        let Some(placed_drive) = placed_drive else {
             return Ok(true);
         };
-        if self.is_online(home) {
-            let found = self.store.stat(home, fragment).await;
+        if self.is_online(placed_drive) {
+            let found = self.store.stat(placed_drive, fragment).await;
             if let Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. }) = found {
                 return Ok(true);
             }

@@ -1,4 +1,5 @@
-//! Tests with drives and placements that disagree, or that change while they are compared.
+//! Tests the *inventory*, which compares the drives' files with the metadata, when the two
+//! disagree, or change while they are compared.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ async fn page_read(inventory: &mut Inventory) {
 /// Runs the current cycle, or a new one, to its end.
 async fn run(inventory: &mut Inventory) -> InventoryReport {
     while inventory.work().await.unwrap() == Progress::Busy {}
-    inventory.last.borrow().clone()
+    inventory.last_report.borrow().clone()
 }
 
 async fn placed(world: &World, blob: BlobId) -> BlobLocation {

@@ -1,8 +1,9 @@
-//! The two sides of the merge: the fragments that a page of placements expects on each drive, and the walks over the
-//! drives' fragments in the order of their ids.
+//! The two sides of the inventory's comparison: the fragments that a page of placements expects on
+//! each drive, and the *walks* (paged listings) over the drives' fragments in the order of their
+//! ids.
 //!
-//! A walk keeps the ids beyond the current page for later pages, so each id is listed once. A page visits only the
-//! drives on which it expects a fragment or whose next id is within it.
+//! A walk keeps the ids beyond the current page for later pages, so each id is listed once. A page
+//! visits only the drives on which it expects a fragment or whose next id is within it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -98,8 +99,8 @@ impl Walk {
             index: FragmentIndex(0),
         };
         let after = self.last.as_ref().map_or(&floor, |last| last.max(&floor));
-        let listed = store.list(drive, Some(after), LIST).await?;
-        self.has_ended = listed.len() < LIST;
+        let listed = store.list(drive, Some(after), LIST_PAGE).await?;
+        self.has_ended = listed.len() < LIST_PAGE;
         if let Some(last) = listed.last() {
             self.last = Some(last.clone());
         }
@@ -112,4 +113,4 @@ impl Walk {
 pub(super) const OLDEST: BlobId = BlobId::from_bytes([0; 16]);
 pub(super) const NEWEST: BlobId = BlobId::from_bytes([0xff; 16]);
 /// Ids per listing, and the most that are kept for each drive: under 40 MB for 1,000 drives.
-pub(super) const LIST: usize = 500;
+pub(super) const LIST_PAGE: usize = 500;

@@ -1,5 +1,6 @@
 //! Tests in which a drive is removed while an operation that chose it is in flight. Even if the
-//! operation finishes after the removal and after the walk, every missing fragment must get a debt.
+//! operation finishes after the removal and after the scan of the drive's blobs, every missing
+//! fragment must get a *debt*, the row that queues its repair.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use holdfast_types::{BlobId, BlobLocation, Clock, Drive, DriveState, Generation}
 
 use super::*;
 use crate::healing::repair::Repairer;
-use crate::placement::moves::{Job, Kind, Mover, Role, Style, Task};
+use crate::placement::moves::{Job, Kind, Mover, Role, Task, TaskOptions};
 use crate::testing::{HOUR_MS, World, rounds};
 
 fn lost_drives(world: &World) -> LostDrives {
@@ -232,7 +233,7 @@ async fn a_move_to_a_drive_that_was_removed_changes_nothing() {
         store: Arc::new(world.store.clone()),
     };
     let task = Task {
-        style: Style {
+        style: TaskOptions {
             kind: Kind::Move,
             pace_percent: 100,
             rest_factor: 0,
@@ -309,20 +310,26 @@ async fn a_zone_is_waited_for_longer_than_a_drive() {
     for id in &ids[..3] {
         away(*id, DriveState::NotResponding);
     }
-    assert_eq!(lost.unreadable(), BTreeSet::new());
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::new());
     tokio::time::advance(minutes).await;
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[2]]));
     // With one drive of the zone back, the other counts as an ordinary offline drive.
     away(ids[0], DriveState::Online);
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[1], ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[1], ids[2]]));
     away(ids[0], DriveState::NotResponding);
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[2]]));
     // A node that reports a dead disk shows that its zone is not cut off.
     away(ids[0], DriveState::Faulty);
     tokio::time::advance(minutes).await;
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[0], ids[1], ids[2]]));
+    assert_eq!(
+        lost.unreadable_too_long(),
+        BTreeSet::from([ids[0], ids[1], ids[2]])
+    );
     away(ids[0], DriveState::NotResponding);
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[2]]));
     tokio::time::advance(day).await;
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[0], ids[1], ids[2]]));
+    assert_eq!(
+        lost.unreadable_too_long(),
+        BTreeSet::from([ids[0], ids[1], ids[2]])
+    );
 }

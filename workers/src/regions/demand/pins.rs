@@ -1,6 +1,8 @@
 //! Copies pinned prefixes to this region: see [`holdfast_metadata::regions::pins`].
 //!
-//! A pinned blob can evict any unpinned copy, however recently that copy was read.
+//! A *pin* is an operator's request to keep all objects under a prefix in the region's cache. The
+//! prefix is listed first, and its absent blobs are then queued a *window* (a page) at a time. A
+//! pinned blob can evict any unpinned copy, however recently that copy was read.
 
 use std::time::Duration;
 
@@ -9,8 +11,8 @@ use holdfast_metadata::regions::pins::{PinJob, PinState, PinWindow};
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::time::Instant;
 
-use super::plan::Wanted;
-use super::{Demand, MAX_PENDING, own_budgets, place};
+use super::plan::WantedBlob;
+use super::{Demand, MAX_PENDING, evict_and_queue, own_budgets};
 
 /// Time that one step spends listing or releasing, for all pins together. Each pin gets at least
 /// one page.
@@ -33,7 +35,7 @@ impl Demand {
                 has_more = true;
                 continue;
             }
-            let Some(job) = listed(metadata, job, deadline).await? else {
+            let Some(job) = finish_listing(metadata, job, deadline).await? else {
                 has_more = true;
                 continue;
             };
@@ -69,15 +71,22 @@ impl Demand {
         if usage.pending >= MAX_PENDING {
             return Ok(Fit::Fits);
         }
-        let wanted = window.absent.iter().map(|&(blob, len)| Wanted {
+        let wanted = window.absent.iter().map(|&(blob, len)| WantedBlob {
             blob,
             len,
             first_ms: u64::MAX,
         });
-        let placed = place(metadata, blobs, &self.heat, usage, &Vec::from_iter(wanted)).await?;
-        Ok(if placed.has_dropped {
+        let admission = evict_and_queue(
+            metadata,
+            blobs,
+            &self.read_counts,
+            usage,
+            &Vec::from_iter(wanted),
+        )
+        .await?;
+        Ok(if admission.has_dropped {
             Fit::Freeing
-        } else if placed.queued > 0 || usage.awaits_backfill || usage.has_released {
+        } else if admission.queued > 0 || usage.awaits_backfill || usage.has_released {
             Fit::Fits
         } else {
             Fit::NotNow
@@ -99,7 +108,7 @@ enum Fit {
 }
 
 /// Continues the pin's listing until `deadline`. Returns the job if the listing has finished.
-async fn listed(
+async fn finish_listing(
     metadata: &Metadata,
     mut job: PinJob,
     deadline: Instant,

@@ -1,4 +1,5 @@
-//! Tests the order of copies while a safe point waits behind a backlog.
+//! Tests the order of copies while a *safe point* (a snapshot of which a region must have every
+//! object) waits behind a backlog.
 
 use holdfast_metadata::model::Versioning;
 use holdfast_metadata::snapshots::{Arrival, Reach};
@@ -106,8 +107,8 @@ async fn the_point_comes_first_and_is_offered_last() {
     assert!(!point.contains(&offered.1.blob));
     backlog.put_back(Turn::Written, awaited[0].clone());
     backlog.put_back(offered.0, offered.1);
-    let mut take_all = |has_spare_room| {
-        let taken = std::iter::from_fn(|| backlog.take(|_| true, |_| has_spare_room));
+    let mut take_all = |has_spare_capacity| {
+        let taken = std::iter::from_fn(|| backlog.take(|_| true, |_| has_spare_capacity));
         Vec::from_iter(taken.map(|it| it.1.blob))
     };
     assert_eq!(take_all(false), point);

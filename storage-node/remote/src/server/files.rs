@@ -1,5 +1,6 @@
-//! Small files that a node's drives keep for the recovery of the metadata: the manifests of backups (slips), and the
-//! journal of PostgreSQL. The node does not interpret them.
+//! Small files that a node's drives keep for the recovery of the metadata: the manifests of backups
+//! (`slips` in the protocol's paths), and the journal of PostgreSQL. The node does not interpret
+//! them.
 
 use std::io;
 use std::sync::Arc;
@@ -11,28 +12,30 @@ use http::request::Parts;
 use http::{Method, Response};
 use http_body_util::{BodyExt as _, Limited};
 
-use super::answer::Answer;
+use super::response_body::ResponseBody;
 use crate::frame::checksum;
-use crate::message::{Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, is_slip, open_slip};
+use crate::message::{
+    Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, is_manifest_name, verify_manifest,
+};
 
 /// Answers a request for the `slips` or the `journal` of a drive, or for one of their files.
-pub(super) async fn answer<B>(
+pub(super) async fn handle<B>(
     store: Arc<LocalStore>,
     drive: DriveId,
     kind: &str,
     name: Option<&str>,
     head: &Parts,
     body: B,
-) -> Result<Response<Answer>, Failure>
+) -> Result<Response<ResponseBody>, Failure>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let (folder, what, is_valid) = match kind {
+    let (folder, file_kind, is_valid) = match kind {
         "slips" => (
             FileStoreFolder::Backups,
             "backup manifest",
-            name.is_some_and(is_slip),
+            name.is_some_and(is_manifest_name),
         ),
         _ => (
             FileStoreFolder::Journal,
@@ -49,31 +52,33 @@ where
             names.sort_unstable();
             names.truncate(NAMES_PER_PAGE);
         }
-        return Ok(Answer::json(&names));
+        return Ok(ResponseBody::json(&names));
     };
     if !is_valid {
         return Err(Failure::invalid(format!(
-            "`{name}` is not a valid {what} name"
+            "`{name}` is not a valid {file_kind} name"
         )));
     }
     match &head.method {
         &Method::GET => {
-            let slip = files.read(drive, name).await.map_err(failed)?;
-            let pieces = [checksum(0, &slip), slip];
-            Ok(Response::new(pieces.into_iter().collect::<Answer>()))
+            let content = files.read(drive, name).await.map_err(failed)?;
+            let pieces = [checksum(0, &content), content];
+            Ok(Response::new(pieces.into_iter().collect::<ResponseBody>()))
         }
         &Method::PUT => {
             let body = Limited::new(body, MAX_MANIFEST_BYTES + 8).collect().await;
             let body = body.map_err(Failure::invalid)?.to_bytes();
-            let slip = open_slip(body).map_err(Failure::invalid)?;
-            files.write(drive, name, slip).await.map_err(failed)?;
-            Ok(Answer::done())
+            let content = verify_manifest(body).map_err(Failure::invalid)?;
+            files.write(drive, name, content).await.map_err(failed)?;
+            Ok(ResponseBody::done())
         }
         &Method::DELETE => {
             files.remove(drive, name).await.map_err(failed)?;
-            Ok(Answer::done())
+            Ok(ResponseBody::done())
         }
-        method => Err(Failure::invalid(format!("{what}s do not support {method}"))),
+        method => Err(Failure::invalid(format!(
+            "{file_kind}s do not support {method}"
+        ))),
     }
 }
 

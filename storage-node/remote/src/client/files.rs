@@ -1,4 +1,5 @@
-//! The manifests of backups (slips) and the journal's files on the drives of storage nodes.
+//! Reads and writes the small files that storage nodes keep for the recovery of the metadata: the
+//! manifests of backups (`slips` in the protocol's paths), and the files of the journal.
 
 use std::io;
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use tokio::runtime::Handle;
 
-use super::sent::Sent;
+use super::request_body::OutgoingBody;
 use super::{RemoteStore, RequestError};
 use crate::frame::checksum;
 use crate::message::{
-    Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path,
+    Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, PROTOCOL, manifests_path, verify_manifest,
 };
 
 /// The backup manifests on one drive. Its calls block like disk calls, so they must run on blocking
@@ -29,11 +30,11 @@ struct NodeFileStore {
 }
 
 /// A manifest that was fetched.
-struct Fetched(Bytes);
+struct ManifestReader(Bytes);
 
 /// A manifest being written. It is sent when it is published.
-struct Written {
-    shelf: NodeFileStore,
+struct ManifestWriter {
+    file_store: NodeFileStore,
     bytes: BytesMut,
 }
 
@@ -46,29 +47,29 @@ impl RemoteStore {
     /// Returns the backup manifest stores of all nodes' drives. Must be called within a runtime,
     /// and the stores must be used on blocking threads.
     pub fn slips(&self) -> Vec<Arc<dyn FileStore>> {
-        let seen = Arc::clone(&self.shared.seen.read());
-        let drives = seen.drives.iter().map(|drive| NodeFileStore {
+        let states = Arc::clone(&self.shared.drive_states.read());
+        let drives = states.drives.iter().map(|drive| NodeFileStore {
             store: self.clone(),
             drive: drive.id,
             runtime: Handle::current(),
         });
-        drives.map(|shelf| Arc::new(shelf) as _).collect()
+        drives.map(|file_store| Arc::new(file_store) as _).collect()
     }
 }
 
 impl NodeFileStore {
     /// Sends the drive's node a request for one manifest, or for all of them if `name` is empty.
-    fn ask(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
-        let path = slips_path(self.drive, name);
+    fn send(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
+        let path = manifests_path(self.drive, name);
         self.runtime
-            .block_on(ask(&self.store, self.drive, method, &path, body))
+            .block_on(send(&self.store, self.drive, method, &path, body))
     }
 }
 
 struct NodeJournal(RemoteStore);
 
 impl NodeJournal {
-    async fn ask(
+    async fn send(
         &self,
         drive: DriveId,
         method: Method,
@@ -76,7 +77,7 @@ impl NodeJournal {
         body: Bytes,
     ) -> io::Result<Bytes> {
         let path = format!("/v{PROTOCOL}/drives/{drive}/journal{rest}");
-        ask(&self.0, drive, method, &path, body).await
+        send(&self.0, drive, method, &path, body).await
     }
 }
 
@@ -86,7 +87,7 @@ impl JournalStore for NodeJournal {
         let mut names: Vec<String> = Vec::new();
         loop {
             let query = format!("?after={}", names.last().map_or("", String::as_str));
-            let page = self.ask(drive, Method::GET, query, Bytes::new()).await?;
+            let page = self.send(drive, Method::GET, query, Bytes::new()).await?;
             let page: Vec<String> = serde_json::from_slice(&page)?;
             let is_last = page.len() < NAMES_PER_PAGE;
             names.extend(page);
@@ -97,25 +98,25 @@ impl JournalStore for NodeJournal {
     }
 
     async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes> {
-        let body = self.ask(drive, Method::GET, format!("/{name}"), Bytes::new());
-        open_slip(body.await?).map_err(io::Error::other)
+        let body = self.send(drive, Method::GET, format!("/{name}"), Bytes::new());
+        verify_manifest(body.await?).map_err(io::Error::other)
     }
 
     async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
         let body = [checksum(0, &content), content].concat().into();
-        self.ask(drive, Method::PUT, format!("/{name}"), body)
+        self.send(drive, Method::PUT, format!("/{name}"), body)
             .await
             .map(drop)
     }
 
     async fn remove(&self, drive: DriveId, name: &str) -> io::Result<()> {
-        self.ask(drive, Method::DELETE, format!("/{name}"), Bytes::new())
+        self.send(drive, Method::DELETE, format!("/{name}"), Bytes::new())
             .await
             .map(drop)
     }
 }
 
-async fn ask(
+async fn send(
     store: &RemoteStore,
     drive: DriveId,
     method: Method,
@@ -124,29 +125,31 @@ async fn ask(
 ) -> io::Result<Bytes> {
     // Fail at once for a drive that is known to be offline, because many files are read in
     // sequence.
-    let seen = Arc::clone(&store.shared.seen.read());
-    if let Some(away) = seen
+    let states = Arc::clone(&store.shared.drive_states.read());
+    if let Some(offline) = states
         .drives
         .iter()
         .find(|it| it.id == drive && !it.state.readable())
     {
-        return Err(io::Error::other(away.reason.clone()));
+        return Err(io::Error::other(offline.reason.clone()));
     }
     let link = store.link(drive).map_err(io::Error::other)?;
-    let asked = link.ask(method, path, |_| {}, Sent::Whole(body)).await;
-    let answer = asked.map_err(|error| in_words(error, link.name()))?;
-    tokio::time::timeout(BODY_DEADLINE, whole(answer.into_body())).await?
+    let result = link
+        .send(method, path, |_| {}, OutgoingBody::Buffered(body))
+        .await;
+    let response = result.map_err(|error| to_io_error(error, link.name()))?;
+    tokio::time::timeout(BODY_DEADLINE, read_body(response.into_body())).await?
 }
 
 /// Enough for the longest file at 1 Mbit/s.
 const BODY_DEADLINE: Duration = Duration::from_secs(150);
 
-async fn whole(body: Incoming) -> io::Result<Bytes> {
+async fn read_body(body: Incoming) -> io::Result<Bytes> {
     let body = Limited::new(body, MAX_MANIFEST_BYTES + 8).collect().await;
     Ok(body.map_err(io::Error::other)?.to_bytes())
 }
 
-fn in_words(error: RequestError, node: &str) -> io::Error {
+fn to_io_error(error: RequestError, node: &str) -> io::Error {
     match error {
         RequestError::Failed(Failure::NotFound) => io::ErrorKind::NotFound.into(),
         RequestError::Failed(Failure::Exists) => io::ErrorKind::AlreadyExists.into(),
@@ -170,28 +173,30 @@ impl FileStore for NodeFileStore {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let names = self.ask(Method::GET, "", Bytes::new())?;
+        let names = self.send(Method::GET, "", Bytes::new())?;
         serde_json::from_slice(&names).map_err(io::Error::other)
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
-        let slip = open_slip(self.ask(Method::GET, name, Bytes::new())?);
-        Ok(Box::new(Fetched(slip.map_err(io::Error::other)?)))
+        let manifest = verify_manifest(self.send(Method::GET, name, Bytes::new())?);
+        Ok(Box::new(ManifestReader(
+            manifest.map_err(io::Error::other)?,
+        )))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
-        Ok(Box::new(Written {
-            shelf: self.clone(),
+        Ok(Box::new(ManifestWriter {
+            file_store: self.clone(),
             bytes: BytesMut::new(),
         }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.ask(Method::DELETE, name, Bytes::new()).map(drop)
+        self.send(Method::DELETE, name, Bytes::new()).map(drop)
     }
 }
 
-impl FileReader for Fetched {
+impl FileReader for ManifestReader {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let at = usize::try_from(offset).map_or(self.0.len(), |at| at.min(self.0.len()));
         let len = buffer.len().min(self.0.len() - at);
@@ -204,7 +209,7 @@ impl FileReader for Fetched {
     }
 }
 
-impl FileWriter for Written {
+impl FileWriter for ManifestWriter {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.bytes.extend_from_slice(bytes);
         Ok(())
@@ -216,8 +221,10 @@ impl FileWriter for Written {
     }
 
     fn publish(&mut self, name: &str) -> io::Result<()> {
-        let slip = std::mem::take(&mut self.bytes).freeze();
-        let body = [checksum(0, &slip), slip].concat();
-        self.shelf.ask(Method::PUT, name, body.into()).map(drop)
+        let manifest = std::mem::take(&mut self.bytes).freeze();
+        let body = [checksum(0, &manifest), manifest].concat();
+        self.file_store
+            .send(Method::PUT, name, body.into())
+            .map(drop)
     }
 }
