@@ -19,20 +19,15 @@ mod server;
 mod standby_gateway;
 pub(crate) mod storage_node;
 mod waiting;
-pub(crate) mod worker;
 
-use std::time::Duration;
-
-use anyhow::Context;
 use clap::{Args, Subcommand};
 use holdfast_types::Layout;
 
 pub(crate) use self::saved_certificate::SavedCertificate;
-use crate::block_on;
 use crate::cli::{GatewayArgs, RoleArgs, ServeArgs};
 use crate::config::Role;
-use crate::serve::listen;
-use crate::start::{Settings, process};
+use crate::serve::{listen, run_server};
+use crate::start::Settings;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -99,16 +94,7 @@ pub(crate) fn storage_node(args: RoleArgs) -> anyhow::Result<()> {
 
 fn run(role: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     crate::logging::start()?;
-    process::prepare()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .thread_name("holdfast")
-        .build()
-        .context("can't start the runtime")?;
-    let served = block_on(&runtime, role);
-    // Blocked I/O on a hung drive must not keep the process alive.
-    runtime.shutdown_timeout(Duration::from_secs(5));
-    served
+    run_server(role)
 }
 
 /// Prints a startup line to standard output, for an operator who starts the process by hand.

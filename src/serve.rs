@@ -5,21 +5,33 @@
 //! request in flight is aborted unnecessarily.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use holdfast_admin::alerts::Alerts;
 use holdfast_admin::settings::https::Https;
+use holdfast_admin::storage::journal_size;
+use holdfast_admin::{Admin, Api, RequestHealth};
 use holdfast_gateway::listeners;
-use holdfast_net::server::{Limits, Listener, Transport};
+use holdfast_iam::oidc::Watched;
+use holdfast_metadata::Metadata;
+use holdfast_net::server::{Listener, Transport};
+use holdfast_workers::{MarkError, RunningMarker};
 use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::cli::ServeArgs;
 use crate::minio_server::MinioServer;
 use crate::minio_server::variables::Variables;
-use crate::roles::Roles;
 use crate::roles::console::Addresses;
+use crate::roles::storage_node::StorageNode;
+use crate::roles::worker::this_process;
+use crate::roles::{Cluster, Drives, RoleParts, Roles, WorkerParts};
 use crate::start::{
-    Banner, Settings, buckets, check_plan, has_store, prepare, process, root_key, stop,
+    Banner, DataFolder, Prepared, RunRecord, Settings, buckets, check_plan, has_store, prepare,
+    process, root_key, stop,
 };
 use crate::{block_on, minio_server};
 
@@ -37,13 +49,18 @@ pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
 
 /// Like [`run`], with settings that are already resolved.
 pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyhow::Result<()> {
+    run_server(serve(settings, server))
+}
+
+/// Sets up the process and its runtime, and runs `server` to its end.
+pub(crate) fn run_server(server: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     process::prepare()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("holdfast")
         .build()
         .context("can't start the runtime")?;
-    let served = block_on(&runtime, serve(settings, server));
+    let served = block_on(&runtime, server);
     // Blocked I/O on a hung drive must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_secs(5));
     served
@@ -83,11 +100,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     let mut prepared = prepare(&settings, environment_key).await?;
     let sole = prepared.sole.take();
     if let Some(sole) = &sole {
-        let (lost, stop) = (sole.lost().clone(), stop.clone());
-        tokio::spawn(async move {
-            lost.cancelled().await;
-            stop.cancel();
-        });
+        stop::when_cancelled(sole.lost(), &stop);
     }
     if let Some(server) = &mut server {
         let applied =
@@ -101,26 +114,25 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     banner.is_in_place_of_minio = server.is_some();
     let (metadata, root) = (prepared.metadata.clone(), prepared.root.pair.clone());
     let root_key_finding = root_key::finding(&prepared, &settings);
-    let roles = Roles::start(prepared, &settings, https).await?;
-    roles
-        .admin
+    let store = SingleServer::start(prepared, &settings, https, &stop).await?;
+    store
+        .admin()
         .findings
         .of_start
         .lock()
         .extend(root_key_finding);
-    roles.stop_when_refused(&stop);
     if let Some(server) = &mut server {
-        match Box::pin(server.start(&roles.admin, &root)).await {
+        match Box::pin(server.start(store.admin(), &root)).await {
             Ok(lines) => banner.minio_volume = lines,
             Err(error) => {
                 drop(metadata);
-                roles.stop().await?;
+                store.stop().await?;
                 return Err(error);
             }
         }
     }
-    roles.admin.await_census().await;
-    banner.promise = roles.admin.default_promise().await;
+    store.admin().await_census().await;
+    banner.promise = store.admin().default_promise().await;
     banner.print(&buckets::create_missing(&metadata, &settings).await);
     let folder_watch = server.map(|it| it.watch_folders(metadata.clone(), settings.clone()));
     drop((quiet, metadata));
@@ -130,13 +142,10 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         tls: tls.clone(),
         proxies,
     };
-    let limits = Limits {
-        pressure: roles.pressure(),
-        idle_timeout: settings.idle_timeout,
-        stop_deadline: settings.stop_timeout,
-        ..process::limits()
-    };
-    let (s3_service, admin_service) = roles.services(&settings, addresses, &stop);
+    let gateway = &store.roles.gateway;
+    let limits = gateway.limits(&settings, process::limits());
+    let api = Arc::new(Api::new(Arc::clone(store.admin())));
+    let (s3_service, admin_service) = gateway.services(api, &settings, addresses, &stop);
     let s3 = listeners::serve_s3(
         s3_listener,
         transport(settings.proxies.clone()),
@@ -156,7 +165,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     if let Some(renewing) = renewing {
         renewing.abort();
     }
-    roles.stop().await?;
+    store.stop().await?;
     if sole.is_some_and(|sole| sole.lost().is_cancelled()) {
         anyhow::bail!("stopped because another server has taken over the metadata database");
     }
@@ -169,6 +178,102 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         tracing::info!("stopped");
     }
     Ok(())
+}
+
+/// The running store of `holdfast serve`: all roles, with the drives and the database below them.
+struct SingleServer {
+    /// Must be dropped before the folder is unlocked.
+    run: RunRecord,
+    /// The exclusive lock on the data folder, held until the last role has stopped.
+    data: DataFolder,
+    metadata: Metadata,
+    node: StorageNode,
+    roles: Roles,
+    alerts: Option<Alerts>,
+    tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+impl SingleServer {
+    /// Starts the roles. `stop` is cancelled if the drives turn out to belong to another database.
+    async fn start(
+        prepared: Prepared,
+        settings: &Settings,
+        https: Https,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<Self> {
+        let run = RunRecord::begin(prepared.data.root());
+        let requests = RequestHealth::new(this_process(), settings.alerts.delay())
+            .behind(&settings.proxies)
+            .after_crashes(run.unclean_restarts);
+        let cluster = Cluster {
+            id: prepared.fixed.cluster,
+            first_region: prepared.fixed.region.clone(),
+            region: prepared.fixed.region,
+            layout: prepared.fixed.layout,
+            metadata: prepared.metadata,
+            master_keys: prepared.master_keys,
+            root_access_key: prepared.root.pair.access_key,
+            clock: prepared.clock,
+            reads: None,
+            requests,
+            https,
+        };
+        let data = prepared.data;
+        let node = StorageNode::start(&cluster, prepared.store, data.drives()).await?;
+        let roles = Roles::start(RoleParts {
+            cluster: &cluster,
+            settings,
+            drives: Drives::Local(&node),
+            standby: None,
+            providers: Watched::All,
+            worker: Some(WorkerParts {
+                data_folder: data.root(),
+                marks: node.marker.as_ref().map(RunningMarker::marks),
+            }),
+        })
+        .await?;
+        let admin = roles.admin().expect("the roles include a worker");
+        let alerts = settings.alerts.start(data.root(), None)?;
+        let mut tasks = Vec::from_iter(prepared.deferred_changes);
+        if cluster.metadata.is_embedded() {
+            let following =
+                journal_size::follow(cluster.metadata.clone(), admin.risk.clone(), cluster.clock);
+            tasks.push(AbortOnDropHandle::new(tokio::spawn(following)));
+        }
+        let lost_after = Duration::from_secs(settings.worker.drive_gone_seconds);
+        let key_shares = Arc::clone(admin).keep_key_shares(lost_after);
+        tasks.push(AbortOnDropHandle::new(tokio::spawn(key_shares)));
+        if let Some(alerts) = &alerts {
+            alerts.watch_worker(admin);
+        }
+        if let Some(marker) = &node.marker {
+            marker.stop_when_refused(stop);
+        }
+        Ok(Self {
+            run,
+            data,
+            metadata: cluster.metadata,
+            node,
+            roles,
+            alerts,
+            tasks,
+        })
+    }
+
+    fn admin(&self) -> &Arc<Admin> {
+        self.roles.admin().expect("the roles include a worker")
+    }
+
+    /// Stops the store, after the listeners have stopped. Returns an error if the drives belong to
+    /// another database.
+    async fn stop(self) -> Result<(), MarkError> {
+        drop((self.alerts, self.tasks));
+        self.roles.stop().await;
+        let marked = self.node.stop().await;
+        self.metadata.close().await;
+        drop((self.run, self.data));
+        marked
+    }
 }
 
 /// Also listens on those of the addresses that this machine has.

@@ -10,8 +10,6 @@ use clap::Args;
 use holdfast_admin_cli::maintenance::verify::show::position;
 use holdfast_admin_cli::maintenance::verify::{DepthArgs, tell};
 use holdfast_admin_cli::text::progress::Progress;
-use holdfast_codec::Vectorized;
-use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_types::FragmentStore;
 use holdfast_workers::WorkerConfig;
 use holdfast_workers::healing::verify::{Report, Verifier, Watch};
@@ -19,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::block_on;
 use crate::config::{Config, METADATA_URL, MetadataConfig};
+use crate::roles::gateway::unobserved_blobs;
 use crate::start::inspect;
 use crate::start::journal::kept_on;
 
@@ -74,12 +73,7 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
     let store: Arc<dyn FragmentStore> = Arc::clone(&opened.store) as Arc<dyn FragmentStore>;
     let verifier = Verifier {
         metadata: opened.metadata.clone(),
-        blobs: Blobs::new(
-            Arc::clone(&store),
-            Arc::new(Vectorized::new()),
-            &holdfast_erasure::Config::default(),
-            Arc::new(NoObserver),
-        ),
+        blobs: unobserved_blobs(Arc::clone(&store)),
         store,
         journal: kept_on(&opened.store, &opened.metadata),
         clock: Arc::clone(&opened.clock),

@@ -17,8 +17,7 @@ use anyhow::{Context, bail};
 use futures::{Stream, StreamExt as _};
 use holdfast_admin::settings::master_keys::StoredKeys;
 use holdfast_admin_cli::text::progress::{Position, Progress};
-use holdfast_codec::Vectorized;
-use holdfast_erasure::{Blobs, NoObserver};
+use holdfast_erasure::Blobs;
 use holdfast_metadata::recovery::backup::{Manifest, ManifestPiece, Manifests};
 use holdfast_metadata::recovery::row_journal::Survey;
 use holdfast_runtime::durable::NewFile;
@@ -32,6 +31,7 @@ use holdfast_types::{
 use self::nodes::Nodes;
 use super::master_keys::stored_keys;
 use crate::minio_server::variables::{Variables, master_key_of};
+use crate::roles::gateway::unobserved_blobs;
 use crate::start::{DataFolder, closed_shelves, inspect};
 
 /// The drives of a store whose metadata is lost.
@@ -129,12 +129,7 @@ pub(super) async fn backup_from_drives(
     };
     let store = drives.fragments().await?;
     let source = Source {
-        blobs: Blobs::new(
-            Arc::clone(&store),
-            Arc::new(Vectorized::new()),
-            &holdfast_erasure::Config::default(),
-            Arc::new(NoObserver),
-        ),
+        blobs: unobserved_blobs(Arc::clone(&store)),
         store,
         keys,
     };

@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use holdfast_admin::settings::master_keys::MasterKeys;
 use holdfast_admin::{
     AdminFacts, Api, BalancerCheck, GatewayFront, LocalWorker, PolicyCache, Prober, serve_admin,
 };
-use holdfast_codec::Vectorized;
-use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_gateway::listeners;
 use holdfast_gateway::ops::DataProbe;
 use holdfast_net::HttpUrl;
-use holdfast_net::server::{Limits, Pressure, Transport};
+use holdfast_net::server::{Limits, Transport};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -24,7 +21,7 @@ use crate::config::reachable;
 use crate::roles::Cluster;
 use crate::roles::admin::catalog;
 use crate::roles::console::Addresses;
-use crate::roles::gateway::Gateway;
+use crate::roles::gateway::{Gateway, unobserved_blobs};
 use crate::start::Settings;
 
 /// The components that a gateway needs to serve requests.
@@ -35,7 +32,6 @@ pub(super) struct Served<'a> {
     pub(super) id: Option<Uuid>,
     pub(super) facts: &'a AdminFacts,
     pub(super) nodes: &'a Nodes,
-    pub(super) master_keys: &'a Arc<MasterKeys>,
     pub(super) gateway: &'a Gateway,
     /// The worker in the same process, if there is one.
     pub(super) worker: Option<LocalWorker>,
@@ -46,12 +42,7 @@ impl Served<'_> {
         let cluster = self.cluster;
         let listener = HttpUrl::parse(s3_url)
             .inspect_err(|error| tracing::warn!("can't probe {s3_url}: {error}"));
-        let blobs = Blobs::new(
-            self.nodes.fragments(),
-            Arc::new(Vectorized::new()),
-            &holdfast_erasure::Config::default(),
-            Arc::new(NoObserver),
-        );
+        let blobs = unobserved_blobs(self.nodes.fragments());
         Some(Prober {
             health: cluster.requests.clone(),
             cluster: cluster.id,
@@ -85,7 +76,7 @@ impl Served<'_> {
             policies: PolicyCache::start(cluster.metadata.clone()),
             metrics: gateway.metrics.clone(),
             blobs: gateway.blobs.clone(),
-            master_keys: Arc::clone(self.master_keys),
+            master_keys: Arc::clone(&cluster.master_keys),
             catalog: Api::of_catalog(catalog(self.facts.clone(), cluster, gateway)),
             worker: self.worker,
             balancer: BalancerCheck::new(&cluster.requests),
@@ -105,13 +96,9 @@ impl Served<'_> {
                 settings.s3.relaxed_for_minio().join(" ")
             );
         }
-        let blobs = gateway.blobs.clone();
         let limits = Limits {
-            pressure: Pressure::new(move || blobs.write_memory_is_exhausted()),
             is_draining: Arc::clone(&front.balancer.has_left),
-            idle_timeout: settings.idle_timeout,
-            stop_deadline: settings.stop_timeout,
-            ..listeners.limits.clone()
+            ..gateway.limits(settings, listeners.limits.clone())
         };
         let transport = Transport {
             tls: listeners.https.tls(),

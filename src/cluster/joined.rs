@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::settings::https::Https;
@@ -39,7 +39,7 @@ use crate::roles::reads::ReadsReporter;
 use crate::roles::worker::this_process;
 use crate::start::first_start::Fixed;
 use crate::start::{
-    DataFolder, MachineClock, RunRecord, Settings, first_start, lifecycle_day, root_key,
+    DataFolder, MachineClock, RunRecord, Settings, first_start, lifecycle_day, root_key, stop,
 };
 
 /// Everything that can be validated and loaded before the database is needed.
@@ -149,7 +149,6 @@ pub(super) struct Joined {
     /// The exclusive lock on the data folder, which holds this process's keys.
     data: Arc<DataFolder>,
     pub(super) cluster: Cluster,
-    pub(super) master_keys: Arc<MasterKeys>,
     pub(super) nodes: Nodes,
     pub(super) marker: RunningMarker,
     pub(super) facts: AdminFacts,
@@ -277,16 +276,17 @@ impl Joined {
             region,
             layout: fixed.layout,
             metadata,
+            master_keys,
+            root_access_key: root.access_key,
             clock,
             reads,
             https,
             requests,
         };
-        let facts = facts_of(&cluster, settings, root);
+        let facts = cluster.facts(settings);
         Ok(Self {
             data,
             cluster,
-            master_keys,
             nodes,
             marker,
             facts,
@@ -302,14 +302,9 @@ impl Joined {
     /// claims the drives.
     pub(super) fn stop_when_lost(&self, stop: &CancellationToken) {
         self.marker.stop_when_refused(stop);
-        let Some(sharing) = &self.sharing else {
-            return;
-        };
-        let (lost, stop) = (sharing.lost().clone(), stop.clone());
-        tokio::spawn(async move {
-            lost.cancelled().await;
-            stop.cancel();
-        });
+        if let Some(sharing) = &self.sharing {
+            stop::when_cancelled(sharing.lost(), stop);
+        }
     }
 
     /// Leaves the cluster, after everything else has stopped. Returns an error if the process was
@@ -333,22 +328,6 @@ impl Joined {
         }
         tracing::info!("stopped");
         Ok(())
-    }
-}
-
-pub(super) fn facts_of(cluster: &Cluster, settings: &Settings, root: KeyPair) -> AdminFacts {
-    AdminFacts {
-        version: env!("CARGO_PKG_VERSION"),
-        cluster: cluster.id,
-        first_region: cluster.first_region.clone(),
-        region: cluster.region.clone(),
-        layout: cluster.layout,
-        root_access_key: root.access_key,
-        metrics_readers: settings.metrics_readers.clone(),
-        https: cluster.https.clone(),
-        requests: cluster.requests.clone(),
-        began: Instant::now(),
-        began_at: SystemTime::now(),
     }
 }
 

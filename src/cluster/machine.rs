@@ -80,7 +80,7 @@ async fn serve(
         reports_at_once: true,
     };
     match waiting.until_started(stop).await? {
-        Some((roles, s3)) => roles.serve(settings, Some(s3), listeners, stop).await,
+        Some((member, s3)) => member.serve(settings, Some(s3), listeners, stop).await,
         None => Ok(()),
     }
 }

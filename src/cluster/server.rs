@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use holdfast_admin::alerts::Alerts;
 use holdfast_admin::settings::https::Https;
-use holdfast_admin::{LocalWorker, serve_admin, watch_peers};
+use holdfast_admin::{Api, LocalWorker, serve_admin, watch_peers};
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::{Limits, Proxies, Tls, Transport};
-use holdfast_workers::ClockWatch;
 use holdfast_workers::recovery::journal::{JournalDrives, JournalWriter};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -22,11 +21,10 @@ use super::forgotten::ForgottenWatch;
 use super::gateway::Served;
 use super::joined::{Joined, Joining, address_of};
 use super::waiting::{self, Waiting};
-use super::worker::ClusterWorker;
 use super::{announce, leader_position, listen};
 use crate::config::{Role, reachable};
-use crate::roles::gateway::Gateway;
 use crate::roles::worker::flush_journal;
+use crate::roles::{Drives, RoleParts, Roles, WorkerParts};
 use crate::start::{Settings, process, stop};
 
 /// Runs `holdfast gateway` or `holdfast worker`.
@@ -40,8 +38,8 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
     let joining = Joining::prepare(&settings, role)?;
     if s3.is_none() || settings.metadata_servers.is_empty() {
         let mut metadata = joining.open().await.map_err(|it| joining.explain(&it))?;
-        let roles = Roles::start(&settings, &joining, &mut metadata, &listeners, &stop).await?;
-        return roles.serve(&settings, s3, listeners, &stop).await;
+        let member = Member::start(&settings, &joining, &mut metadata, &listeners, &stop).await?;
+        return member.serve(&settings, s3, listeners, &stop).await;
     }
     drop(s3);
     let waiting = Waiting {
@@ -52,7 +50,7 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
         reports_at_once: false,
     };
     match waiting.until_started(&stop).await? {
-        Some((roles, s3)) => roles.serve(&settings, Some(s3), listeners, &stop).await,
+        Some((member, s3)) => member.serve(&settings, Some(s3), listeners, &stop).await,
         None => Ok(()),
     }
 }
@@ -122,17 +120,16 @@ pub(super) fn share(listener: &TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
-/// The roles of a process that has joined its cluster.
-pub(super) struct Roles {
+/// A process that has joined its cluster and started its roles.
+pub(super) struct Member {
     joined: Joined,
     forgotten: ForgottenWatch,
-    gateway: Gateway,
-    worker: Option<(ClusterWorker, ClockWatch)>,
+    roles: Roles,
     /// The gateway that served local reads before the join, while it finishes its requests.
     pub(super) standby_gateway: Option<TaskTracker>,
 }
 
-impl Roles {
+impl Member {
     /// Starts the roles. After an error none of them is running, so the call can be retried with
     /// another handle.
     pub(super) async fn start(
@@ -146,27 +143,34 @@ impl Roles {
         let admin = listeners.admin_address;
         let joined = Joined::join(settings, joining, metadata, admin, https).await?;
         let forgotten = ForgottenWatch::start(metadata, stop).await?;
-        let gateway = start_gateway(settings, &joined).await?;
-        let mut worker = None;
-        if joined.worker_id.is_some() {
-            // This must start before the worker deletes anything, because it records since when the
-            // clock is trusted.
-            let clock_watch = ClockWatch::start(metadata.clone()).await;
-            match ClusterWorker::start(settings, &joined, &gateway).await {
-                Ok(started) => worker = Some((started, clock_watch)),
-                Err(error) => {
-                    gateway.drain().await;
-                    clock_watch.stop().await;
-                    return Err(error);
-                }
-            }
-        }
+        let roles = Roles::start(RoleParts {
+            cluster: &joined.cluster,
+            settings,
+            drives: Drives::Remote(&joined.nodes.store),
+            standby: None,
+            providers: joined
+                .gateway_id
+                .map_or(Watched::RecentlySet, |_| Watched::All),
+            worker: joined.worker_id.map(|_| WorkerParts {
+                data_folder: &settings.data,
+                marks: Some(joined.marker.marks()),
+            }),
+        })
+        .await?;
+        let gateway = &roles.gateway;
+        joined.reported.get_or_init(|| {
+            (
+                gateway.audit.clone(),
+                gateway.operations.kms_failure(),
+                Arc::clone(&gateway.issuers),
+                gateway.blobs.clone(),
+            )
+        });
         joined.stop_when_lost(stop);
         Ok(Self {
             joined,
             forgotten,
-            gateway,
-            worker,
+            roles,
             standby_gateway: None,
         })
     }
@@ -179,16 +183,16 @@ impl Roles {
         mut listeners: Listeners,
         stop: &CancellationToken,
     ) -> anyhow::Result<()> {
-        let (joined, gateway, (worker, clock_watch)) =
-            (self.joined, self.gateway, self.worker.unzip());
+        let (joined, roles) = (self.joined, self.roles);
+        let admin = roles.admin();
         let (metadata, https) = (&joined.cluster.metadata, joined.cluster.https.clone());
         listeners.https = https.clone();
-        if worker.is_some() {
+        if admin.is_some() {
             let url = listeners.admin_url();
             announce(&format!("Holdfast worker serves the admin API on {url}"));
         }
         let stand_by = || AbortOnDropHandle::new(tokio::spawn(journal_writer(&joined).stand_by()));
-        let standby = worker.is_none().then(stand_by);
+        let standby = admin.is_none().then(stand_by);
 
         let renew = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
         let renewing = https.tls().map(renew);
@@ -198,10 +202,10 @@ impl Roles {
             joined.facts.clone(),
             metadata.clone(),
         )));
-        if let Some((alerts, worker)) = listeners.alerts.as_ref().zip(worker.as_ref()) {
-            alerts.watch_worker(&worker.admin);
+        if let Some((alerts, admin)) = listeners.alerts.as_ref().zip(admin) {
+            alerts.watch_worker(admin);
         }
-        let api = worker.as_ref().map(ClusterWorker::api);
+        let api = admin.cloned().map(Api::new);
         if let Some(s3) = s3 {
             let saving = leader_position::keep(metadata.clone(), settings.data.clone());
             let _saving = AbortOnDropHandle::new(tokio::spawn(saving));
@@ -212,8 +216,7 @@ impl Roles {
                 id: joined.gateway_id,
                 facts: &joined.facts,
                 nodes: &joined.nodes,
-                master_keys: &joined.master_keys,
-                gateway: &gateway,
+                gateway: &roles.gateway,
                 worker: local.map(|(id, api)| LocalWorker { id, api }),
             };
             let finishing = async {
@@ -232,38 +235,13 @@ impl Roles {
         }
         drop((standby, renewing, following, watching));
 
-        match worker {
-            Some(worker) => worker.stop().await,
-            None => flush_journal(journal_writer(&joined)).await,
+        if admin.is_none() {
+            flush_journal(journal_writer(&joined)).await;
         }
-        gateway.drain().await;
-        if let Some(clock_watch) = clock_watch {
-            clock_watch.stop().await;
-        }
-        gateway.stop().await;
+        roles.stop().await;
         joined.leave().await?;
         self.forgotten.end().await
     }
-}
-
-async fn start_gateway(settings: &Settings, joined: &Joined) -> anyhow::Result<Gateway> {
-    let cluster = &joined.cluster;
-    let fragments = Arc::new(joined.nodes.store.spooling_in(cluster.region.clone()));
-    let keyring = joined.master_keys.keyring();
-    let providers = joined
-        .gateway_id
-        .map_or(Watched::RecentlySet, |_| Watched::All);
-    let gateway = Gateway::start(cluster, None, fragments, keyring, settings, providers).await?;
-    joined.reported.get_or_init(|| {
-        let kms_failure = gateway.operations.kms_failure();
-        (
-            gateway.audit.clone(),
-            kms_failure,
-            Arc::clone(&gateway.issuers),
-            gateway.blobs.clone(),
-        )
-    });
-    Ok(gateway)
 }
 
 /// Returns the journal writer of a gateway, which writes its region's journal while no worker does.

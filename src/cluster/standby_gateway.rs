@@ -22,14 +22,12 @@ use tokio_util::task::AbortOnDropHandle;
 use super::SavedCertificate;
 use super::forgotten::admitted_region;
 use super::gateway::Served;
-use super::joined::facts_of;
 use super::nodes::Nodes;
 use super::server::Listeners;
 use super::waiting::Waiting;
 use crate::config::Destination;
-use crate::roles::Cluster;
-use crate::roles::gateway::Gateway;
 use crate::roles::worker::this_process;
+use crate::roles::{Cluster, Drives, RoleParts, Roles};
 use crate::start::first_start::Fixed;
 use crate::start::{Settings, root_key};
 
@@ -39,8 +37,7 @@ pub(super) struct StandbyGateway {
     cluster: Cluster,
     facts: AdminFacts,
     nodes: Nodes,
-    master_keys: Arc<MasterKeys>,
-    gateway: Gateway,
+    roles: Roles,
 }
 
 /// The conditions under which the standby gateway may serve.
@@ -92,29 +89,31 @@ impl StandbyGateway {
             region: metadata.region().clone(),
             layout: fixed.layout,
             metadata: metadata.clone(),
+            master_keys,
+            root_access_key: joining.root.access_key.clone(),
             clock: Arc::clone(clock),
             reads: None,
             https: waiting.listeners.https.clone().with_peers(peers),
             requests: RequestHealth::new(this_process(), settings.alerts.delay()),
         };
-        let gateway = Gateway::start(
-            &cluster,
-            Some(&checks.standby),
-            Arc::new(nodes.store.spooling_in(cluster.region.clone())),
-            master_keys.keyring(),
+        let roles = Roles::start(RoleParts {
+            cluster: &cluster,
             settings,
-            Watched::RecentlySet,
-        );
+            drives: Drives::Remote(&nodes.store),
+            standby: Some(&checks.standby),
+            providers: Watched::RecentlySet,
+            worker: None,
+        })
+        .await?;
         let started = Self {
-            gateway: gateway.await?,
+            roles,
             settings: Settings {
                 stop_timeout: HANDOVER_DEADLINE,
                 ..settings.clone()
             },
-            facts: facts_of(&cluster, settings, joining.root.clone()),
+            facts: cluster.facts(settings),
             cluster,
             nodes,
-            master_keys,
         };
         Ok((started, checks))
     }
@@ -136,13 +135,11 @@ impl StandbyGateway {
             id: None,
             facts: &self.facts,
             nodes: &self.nodes,
-            master_keys: &self.master_keys,
-            gateway: &self.gateway,
+            gateway: &self.roles.gateway,
             worker: None,
         };
         served.serve(s3, listeners, &end).await;
-        self.gateway.drain().await;
-        self.gateway.stop().await;
+        self.roles.stop().await;
         self.nodes.stop().await;
     }
 }

@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 
 use super::forgotten::are_forgotten;
 use super::joined::Joining;
-use super::server::{Listeners, Roles, share};
+use super::server::{Listeners, Member, share};
 use super::standby_gateway::StandbyGateway;
 use super::{leader_position, listen};
 use crate::start::Settings;
@@ -43,12 +43,12 @@ struct Interim {
 }
 
 impl Waiting<'_> {
-    /// Waits until the roles have started. Returns them with the S3 listener, or `None` after
+    /// Waits until the roles have started. Returns the process with its S3 listener, or `None` after
     /// `stop`.
     pub(super) async fn until_started(
         &self,
         stop: &CancellationToken,
-    ) -> anyhow::Result<Option<(Roles, TcpListener)>> {
+    ) -> anyhow::Result<Option<(Member, TcpListener)>> {
         let mut interim = Interim {
             end: stop.child_token(),
             tasks: TaskTracker::new(),
@@ -61,17 +61,17 @@ impl Waiting<'_> {
         };
         interim.end.cancel();
         interim.tasks.close();
-        let Ok(Some(mut roles)) = started else {
+        let Ok(Some(mut member)) = started else {
             drop(interim.s3);
             let _ = tokio::time::timeout(self.settings.stop_timeout, interim.tasks.wait()).await;
             return started.map(|_| None);
         };
-        roles.standby_gateway = Some(interim.tasks);
+        member.standby_gateway = Some(interim.tasks);
         let s3 = match interim.s3 {
             Some(s3) => s3,
             None => listen(self.settings.listen, "S3").await?,
         };
-        Ok(Some((roles, s3)))
+        Ok(Some((member, s3)))
     }
 
     /// Opens the database and joins the cluster. Starts over if the leader is lost halfway.
@@ -79,7 +79,7 @@ impl Waiting<'_> {
         &self,
         leader_offline: &CancellationToken,
         stop: &CancellationToken,
-    ) -> anyhow::Result<Option<Roles>> {
+    ) -> anyhow::Result<Option<Member>> {
         loop {
             let Some(opened) = stop.run_until_cancelled(self.open(leader_offline)).await else {
                 return Ok(None);
@@ -104,11 +104,11 @@ impl Waiting<'_> {
         &self,
         metadata: &mut Metadata,
         stop: &CancellationToken,
-    ) -> anyhow::Result<Roles> {
+    ) -> anyhow::Result<Member> {
         if let Some(drives) = &self.joining.own_drives {
             report_used_drives(metadata, &self.settings.storage_node.node, drives.are_used).await?;
         }
-        Roles::start(self.settings, self.joining, metadata, self.listeners, stop).await
+        Member::start(self.settings, self.joining, metadata, self.listeners, stop).await
     }
 
     async fn open(&self, leader_offline: &CancellationToken) -> anyhow::Result<Metadata> {

@@ -8,7 +8,7 @@ use anyhow::Context;
 use holdfast_admin::status::traffic::TrafficHistory;
 use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_codec::Vectorized;
-use holdfast_erasure::Blobs;
+use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::iam_api::IamApi;
@@ -17,17 +17,16 @@ use holdfast_gateway::ops::{self, Compatibility, DebtReporter, DebtWriter, Gatew
 use holdfast_gateway::pipeline::{Pipeline, PipelineParts};
 use holdfast_gateway::rate::RateLimitReloader;
 use holdfast_iam::Iam;
-use holdfast_iam::oidc::{Issuers, Watched};
-use holdfast_metadata::Metadata;
+use holdfast_iam::oidc::Issuers;
+use holdfast_net::server::{Limits, Pressure};
 use holdfast_s3::address::Addressing;
 use holdfast_s3::sigv4::Verifier;
-use holdfast_sealing::Keyring;
 use holdfast_types::FragmentStore;
 use tokio::task::JoinHandle;
 
-use super::Cluster;
 use super::shared_compat::SharedCompat;
 use super::worker::this_process;
+use super::{Cluster, RoleParts};
 use crate::start::{S3Settings, Settings};
 
 /// A running gateway and its background tasks.
@@ -52,21 +51,14 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Starts the gateway. The caller provides the listener. A gateway without a database leader
-    /// reads its settings from `standby`.
-    pub(crate) async fn start(
-        cluster: &Cluster,
-        standby: Option<&Metadata>,
-        fragments: Arc<dyn FragmentStore>,
-        keyring: Keyring,
-        settings: &Settings,
-        providers: Watched,
-    ) -> anyhow::Result<Self> {
+    /// Starts the gateway. The caller provides the listener.
+    pub(super) async fn start(parts: &RoleParts<'_>) -> anyhow::Result<Self> {
+        let (cluster, settings) = (parts.cluster, parts.settings);
         let (metadata, clock) = (&cluster.metadata, &cluster.clock);
         let metrics = Metrics::new();
         let (reporter, debts) = DebtReporter::new(Arc::clone(clock), metrics.clone());
         let blobs = Blobs::new(
-            fragments,
+            parts.drives.of_all_regions(cluster),
             Arc::new(codec()),
             &holdfast_erasure::Config {
                 memory_budget_bytes: settings.memory_budget_bytes,
@@ -82,7 +74,7 @@ impl Gateway {
             region: cluster.first_region.clone(),
             default_policy: DEFAULT_POLICY.to_owned(),
             metrics: metrics.clone(),
-            keyring,
+            keyring: cluster.master_keys.keyring(),
             new_bucket_ownership: settings.s3.new_bucket_ownership,
         })
         .with_compatibility(compatibility(&settings.s3))
@@ -95,8 +87,11 @@ impl Gateway {
             }
             None => AuditLog::in_memory(this_process(), Arc::clone(clock)),
         };
-        let issuers = Arc::new(Issuers::new(settings.s3.oidc_secrets.clone(), providers));
-        let source = standby.unwrap_or(metadata);
+        let issuers = Arc::new(Issuers::new(
+            settings.s3.oidc_secrets.clone(),
+            parts.providers,
+        ));
+        let source = parts.standby.unwrap_or(metadata);
         let rate_limits = Arc::new(RateLimitReloader::new(source.clone()));
         rate_limits.read().await.context("can't read rate limits")?;
         let compat = SharedCompat::new(source.clone(), &settings.s3);
@@ -177,8 +172,20 @@ impl Gateway {
         .also_for(self.cluster.region.as_str())
     }
 
+    /// Adds the configured timeouts to the listeners' `limits`, and a probe for whether the memory
+    /// budget for uploads is exhausted.
+    pub(crate) fn limits(&self, settings: &Settings, limits: Limits) -> Limits {
+        let blobs = self.blobs.clone();
+        Limits {
+            pressure: Pressure::new(move || blobs.write_memory_is_exhausted()),
+            idle_timeout: settings.idle_timeout,
+            stop_deadline: settings.stop_timeout,
+            ..limits
+        }
+    }
+
     /// Waits for the audit events, commits and clean-ups that requests left behind.
-    pub(crate) async fn drain(&self) {
+    pub(super) async fn drain(&self) {
         self.audit.close().await;
         self.rate_reader.abort();
         self.outcome_reader.abort();
@@ -194,7 +201,7 @@ impl Gateway {
 
     /// Stops the gateway. All other clones of `blobs` must be dropped first, because the debt
     /// reporter ends only with the last one.
-    pub(crate) async fn stop(self) {
+    pub(super) async fn stop(self) {
         drop((self.operations, self.blobs));
         if tokio::time::timeout(DEBTS_DEADLINE, self.debts)
             .await
@@ -203,6 +210,17 @@ impl Gateway {
             tracing::debug!("dropped pending damage reports: reads find the damage again");
         }
     }
+}
+
+/// Returns a data path with default settings that reports no damage, for probes and offline
+/// commands.
+pub(crate) fn unobserved_blobs(fragments: Arc<dyn FragmentStore>) -> Blobs {
+    Blobs::new(
+        fragments,
+        Arc::new(Vectorized::new()),
+        &holdfast_erasure::Config::default(),
+        Arc::new(NoObserver),
+    )
 }
 
 const fn compatibility(settings: &S3Settings) -> Compatibility {

@@ -1,4 +1,7 @@
-//! The storage node role: owns and monitors the drives of this process.
+//! The storage node role of `holdfast serve`: owns and monitors the drives of this process.
+//!
+//! With PostgreSQL it also writes *marks*: records on the drives that name the database and its
+//! progress, so that a replaced or rolled-back database is detected.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -6,9 +9,9 @@ use std::sync::Arc;
 
 use holdfast_admin::storage::drives::{DriveHost, LocalDrives};
 use holdfast_storage_node::folders::{DriveLocator, FileSystems};
-use holdfast_storage_node::{LocalStore, StoreConfig};
-use holdfast_types::FragmentStore;
-use holdfast_workers::{DriveWatch, Workers};
+use holdfast_storage_node::{AsyncFileStore, FileStoreFolder, LocalMarks, LocalStore, StoreConfig};
+use holdfast_types::{FragmentStore, JournalStore};
+use holdfast_workers::{DriveWatch, MarkError, Marker, Marks, RunningMarker, Workers};
 
 use super::Cluster;
 use crate::start::drives::links;
@@ -18,12 +21,19 @@ pub(crate) struct StorageNode {
     pub(crate) store: Arc<LocalStore>,
     file_systems: Arc<FileSystems>,
     watch: DriveWatch,
+    /// Writes the marks. The embedded database needs none, because its journal on the drives
+    /// reveals a rollback.
+    pub(crate) marker: Option<RunningMarker>,
 }
 
 impl StorageNode {
     /// Starts monitoring the drives. A drive that is missing from its recorded path is searched for
     /// in `folder`.
-    pub(crate) async fn start(cluster: &Cluster, store: Arc<LocalStore>, folder: PathBuf) -> Self {
+    pub(crate) async fn start(
+        cluster: &Cluster,
+        store: Arc<LocalStore>,
+        folder: PathBuf,
+    ) -> Result<Self, MarkError> {
         let file_systems = Arc::new(FileSystems::default());
         let watch = DriveWatch::start(
             Arc::clone(&store),
@@ -32,11 +42,19 @@ impl StorageNode {
             Arc::clone(&file_systems),
         )
         .await;
-        Self {
+        let mut node = Self {
             store,
             file_systems,
             watch,
+            marker: None,
+        };
+        if !cluster.metadata.is_embedded() {
+            let store = Arc::new(LocalMarks::new(Arc::clone(&node.store)));
+            let marks = Marks::new(cluster.metadata.clone(), node.fragments(), store)
+                .with_journal(node.journal_files());
+            node.marker = Some(Marker::of_own_drives(marks).start().await?);
         }
+        Ok(node)
     }
 
     /// Starts scrubbing the drives, and returns the host through which drives are added and removed
@@ -73,8 +91,20 @@ impl StorageNode {
         Arc::clone(&self.store) as _
     }
 
-    /// Stops monitoring the drives. They are closed when their last user is dropped.
-    pub(crate) async fn stop(self) {
+    /// Returns the drives' files of the PostgreSQL journal.
+    pub(super) fn journal_files(&self) -> Arc<dyn JournalStore> {
+        let store = Arc::clone(&self.store);
+        Arc::new(AsyncFileStore::Open(store, FileStoreFolder::Journal))
+    }
+
+    /// Stops monitoring the drives. They are closed when their last user is dropped. Returns an
+    /// error if they belong to another database.
+    pub(crate) async fn stop(self) -> Result<(), MarkError> {
+        let marked = match self.marker {
+            Some(marker) => marker.stop().await,
+            None => Ok(()),
+        };
         self.watch.stop().await;
+        marked
     }
 }

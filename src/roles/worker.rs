@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use holdfast_admin::maintenance::control::{Maintenance, remember_orders};
 use holdfast_admin::storage::drives::{DriveHost, DriveSet, RetireDrives};
-use holdfast_erasure::Blobs;
 use holdfast_links::workers::{ImportWorker, LinkWorker};
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::recovery::drill::DrillJournal;
-use holdfast_sealing::Keyring;
-use holdfast_types::{FileStore, FragmentStore, JournalStore};
+use holdfast_types::FragmentStore;
 use holdfast_workers::recovery::drill::DrillWorker;
 use holdfast_workers::recovery::journal::{JournalDrives, JournalMaintenance, JournalWriter};
 use holdfast_workers::{
@@ -23,8 +21,10 @@ use holdfast_workers::{
 };
 use tokio::sync::watch;
 
-use super::Cluster;
+use super::gateway::Gateway;
+use super::{Cluster, Drives};
 use crate::host;
+use crate::start::Settings;
 
 /// The running background workers and their status handles.
 pub(crate) struct Worker {
@@ -40,25 +40,19 @@ pub(crate) struct Worker {
 }
 
 /// The dependencies of the background workers.
-pub(crate) struct WorkerContext<'a> {
-    pub(crate) cluster: &'a Cluster,
-    pub(crate) blobs: &'a Blobs,
-    /// The read and write paths, for imports and links.
-    pub(crate) links: &'a holdfast_links::Engine,
-    /// The drives.
-    pub(crate) fragments: Arc<dyn FragmentStore>,
-    /// The drives' files of the PostgreSQL journal.
-    pub(crate) journal_files: Arc<dyn JournalStore>,
-    /// The drives' files of the SQLite journal.
-    pub(crate) journal_shelves: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
+pub(super) struct WorkerContext<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) settings: &'a Settings,
+    /// The workers read and write through its data path.
+    pub(super) gateway: &'a Gateway,
+    pub(super) drives: Drives<'a>,
+    /// The drives of this process's region.
+    pub(super) fragments: Arc<dyn FragmentStore>,
     /// The folder for temporary files.
-    pub(crate) data_folder: &'a Path,
-    /// Starts the workers that monitor the drives, and returns the drives' host.
-    pub(crate) host: &'a (dyn Fn(&Workers) -> Arc<dyn DriveHost> + Send + Sync),
-    /// The master keys.
-    pub(crate) keyring: Keyring,
-    /// The drives' marks; `None` with the embedded database, which keeps none.
-    pub(crate) marks: Option<Marks>,
+    pub(super) data_folder: &'a Path,
+    /// Checks the *marks*, the records on the drives that reveal a replaced or rolled-back
+    /// database. `None` with the embedded database, which keeps none.
+    pub(super) marks: Option<Marks>,
 }
 
 /// Status handles of the workers that repair and move fragments.
@@ -80,57 +74,58 @@ pub(crate) struct IntegrityHandles {
 
 impl Worker {
     /// Starts all background workers.
-    pub(crate) async fn start(
-        ground: WorkerContext<'_>,
-        config: &WorkerConfig,
-    ) -> anyhow::Result<Self> {
-        let metadata = &ground.cluster.metadata;
-        let Cluster { region, .. } = ground.cluster;
-        let leases = if *region == ground.cluster.first_region {
+    pub(super) async fn start(context: &WorkerContext<'_>) -> anyhow::Result<Self> {
+        let config = &context.settings.worker;
+        let metadata = &context.cluster.metadata;
+        let Cluster { region, .. } = context.cluster;
+        let leases = if *region == context.cluster.first_region {
             Leases::new(metadata.clone(), this_process())
         } else {
             Leases::in_region(metadata.clone(), this_process(), region.clone())
         };
         let workers = Workers::leased(leases);
         remember_orders(metadata, &workers.table()).await?;
-        let host = (ground.host)(&workers);
+        let host = context.drives.start_host(context, &workers);
         for record in metadata.drive_records().await? {
             host.set_draining(record.id, record.duty == DriveDuty::Draining);
         }
-        let placing = start_placing(&workers, &ground, config);
-        let checking = start_checking(&workers, &ground, config, &placing.repair);
+        let placing = start_placing(&workers, context, config);
+        let checking = start_checking(&workers, context, config, &placing.repair);
         let (spreader, spread) = Spreader::new(
             metadata.clone(),
-            ground.blobs.clone(),
-            Arc::clone(&ground.fragments),
+            context.gateway.blobs.clone(),
+            Arc::clone(&context.fragments),
             placing.repair.clone(),
             checking.risk.clone(),
         );
         workers.start(spreader);
         let (lifecycle, lifecycle_report) = Lifecycle::new(metadata.clone());
         workers.start(lifecycle);
-        workers.start(ImportWorker::new(metadata.clone(), ground.links.clone()));
+        workers.start(ImportWorker::new(
+            metadata.clone(),
+            context.gateway.links.clone(),
+        ));
         workers.start(LinkWorker::new(
             metadata.clone(),
-            ground.links.clone(),
-            ground.cluster.first_region.clone(),
+            context.gateway.links.clone(),
+            context.cluster.first_region.clone(),
         ));
-        start_chores(&workers, &ground, config);
-        start_drills(&workers, &ground);
-        let webhooks = start_webhooks(&workers, &ground, config);
-        let drives = start_drive_set(&workers, &ground, config, &placing.drain, host);
+        start_chores(&workers, context, config);
+        start_drills(&workers, context);
+        let webhooks = start_webhooks(&workers, context, config);
+        let drives = start_drive_set(&workers, context, config, &placing.drain, host);
         let upkeep = Arc::new(Maintenance {
             metadata: metadata.clone(),
             workers: workers.table(),
             repair: placing.repair.clone(),
             drain: placing.drain.clone(),
             drives,
-            clock: Arc::clone(&ground.cluster.clock),
+            clock: Arc::clone(&context.cluster.clock),
         });
         Ok(Self {
-            journal: ground
+            journal: context
                 .journal()
-                .map(|region| start_journal(&workers, &ground, config, region)),
+                .map(|region| start_journal(&workers, context, config, region)),
             workers,
             upkeep,
             placing,
@@ -159,7 +154,7 @@ impl WorkerContext<'_> {
         (!self.cluster.metadata.is_embedded()).then(|| JournalDrives {
             metadata: self.cluster.metadata.clone(),
             drives: Arc::clone(&self.fragments),
-            files: Arc::clone(&self.journal_files),
+            files: self.drives.postgres_journal(self.cluster),
             marks: self.marks.clone(),
         })
     }
@@ -167,13 +162,13 @@ impl WorkerContext<'_> {
 
 fn start_journal(
     workers: &Workers,
-    ground: &WorkerContext<'_>,
+    context: &WorkerContext<'_>,
     config: &WorkerConfig,
     region: JournalDrives,
 ) -> JournalWriter {
-    workers.start(JournalWriter::new(region.clone(), ground.cluster.id));
+    workers.start(JournalWriter::new(region.clone(), context.cluster.id));
     workers.start(JournalMaintenance::new(region.clone(), config));
-    JournalWriter::new(region, ground.cluster.id)
+    JournalWriter::new(region, context.cluster.id)
 }
 
 /// Writes the pending changes to the journal at shutdown.
@@ -186,30 +181,31 @@ pub(crate) async fn flush_journal(journal: JournalWriter) {
     }
 }
 
-fn start_drills(workers: &Workers, ground: &WorkerContext<'_>) {
-    let (region, shelves) = (ground.journal(), Arc::clone(&ground.journal_shelves));
+fn start_drills(workers: &Workers, context: &WorkerContext<'_>) {
+    let region = context.journal();
+    let sqlite_journal = context.drives.sqlite_journal(context.cluster);
     let journal = move || match &region {
         Some(region) => {
             let drives = region.drives.drives().iter().map(|it| it.id).collect();
             DrillJournal::Postgres(Arc::clone(&region.files), drives)
         }
-        None => DrillJournal::Sqlite(shelves()),
+        None => DrillJournal::Sqlite(sqlite_journal()),
     };
     let (metadata, folder) = (
-        ground.cluster.metadata.clone(),
-        ground.data_folder.to_owned(),
+        context.cluster.metadata.clone(),
+        context.data_folder.to_owned(),
     );
     workers.start(DrillWorker::new(metadata, Box::new(journal), folder));
 }
 
 fn start_placing(
     workers: &Workers,
-    ground: &WorkerContext<'_>,
+    context: &WorkerContext<'_>,
     config: &WorkerConfig,
 ) -> PlacementHandles {
-    let WorkerContext { cluster, blobs, .. } = *ground;
+    let (cluster, blobs) = (context.cluster, &context.gateway.blobs);
     let (metadata, clock) = (&cluster.metadata, &cluster.clock);
-    let fragments = Arc::clone(&ground.fragments);
+    let fragments = Arc::clone(&context.fragments);
     let (repairer, repair) = Repairer::new(
         metadata.clone(),
         blobs.clone(),
@@ -236,7 +232,7 @@ fn start_placing(
     workers.start(reencoder);
     let grace = Duration::from_secs(config.garbage_grace_seconds);
     let repairer = repairer.with_sweep_policy(SweepPolicy::new(blobs.clone(), grace));
-    workers.start(repairer.with_marks(ground.marks.clone()));
+    workers.start(repairer.with_marks(context.marks.clone()));
     if !metadata.is_embedded() && fragments.is_remote() {
         let helper = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));
         workers.start(helper.beside(workers));
@@ -256,13 +252,13 @@ fn start_placing(
 
 fn start_checking(
     workers: &Workers,
-    ground: &WorkerContext<'_>,
+    context: &WorkerContext<'_>,
     config: &WorkerConfig,
     repair: &RepairHandle,
 ) -> IntegrityHandles {
-    let WorkerContext { cluster, blobs, .. } = *ground;
+    let (cluster, blobs) = (context.cluster, &context.gateway.blobs);
     let (metadata, clock) = (&cluster.metadata, &cluster.clock);
-    let fragments = Arc::clone(&ground.fragments);
+    let fragments = Arc::clone(&context.fragments);
     let (census, risk) = Census::new(metadata.clone(), Arc::clone(&fragments), Arc::clone(clock));
     let (sampler, samples) = Sampler::new(metadata.clone(), blobs.clone(), cluster.region.clone());
     let (parity_sampler, parity) = ParitySampler::new(
@@ -278,14 +274,14 @@ fn start_checking(
         cluster.region.clone(),
         Patience::from(config),
     );
-    let census = census.with_marks(ground.marks.clone());
+    let census = census.with_marks(context.marks.clone());
     workers.start(census.again_on(repair.changes()));
     workers.start(sampler);
     workers.start(parity_sampler);
-    workers.start(comparison.with_marks(ground.marks.clone()));
+    workers.start(comparison.with_marks(context.marks.clone()));
     IntegrityHandles {
         risk,
-        marks: ground.marks.clone(),
+        marks: context.marks.clone(),
         inventory,
         samples,
         parity,
@@ -293,8 +289,8 @@ fn start_checking(
 }
 
 /// Starts the maintenance workers that remove or refresh expired rows and data.
-fn start_chores(workers: &Workers, ground: &WorkerContext<'_>, config: &WorkerConfig) {
-    let WorkerContext { cluster, blobs, .. } = *ground;
+fn start_chores(workers: &Workers, context: &WorkerContext<'_>, config: &WorkerConfig) {
+    let (cluster, blobs) = (context.cluster, &context.gateway.blobs);
     let metadata = &cluster.metadata;
     let grace = Duration::from_secs(config.garbage_grace_seconds);
     let sweeper = Sweeper::new(metadata.clone(), blobs.clone(), cluster.region.clone());
@@ -307,15 +303,18 @@ fn start_chores(workers: &Workers, ground: &WorkerContext<'_>, config: &WorkerCo
     workers.start(HistoryCuts::new(metadata.clone()));
     workers.start(HistoryJobs::new(metadata.clone()));
     workers.start(LogTrimmer::new(metadata.clone()));
-    workers.start(Rewrapper::new(metadata.clone(), ground.keyring.clone()));
+    workers.start(Rewrapper::new(
+        metadata.clone(),
+        cluster.master_keys.keyring(),
+    ));
 }
 
 fn start_webhooks(
     workers: &Workers,
-    ground: &WorkerContext<'_>,
+    context: &WorkerContext<'_>,
     config: &WorkerConfig,
 ) -> WebhookBoard {
-    let cluster = ground.cluster;
+    let cluster = context.cluster;
     let facts = EventFacts {
         region: cluster.first_region.clone(),
         owner_id: holdfast_s3::op::OWNER_ID.to_owned(),
@@ -333,14 +332,14 @@ fn start_webhooks(
 /// Creates the drive set, which can change at run time, and starts the worker that retires drives.
 fn start_drive_set(
     workers: &Workers,
-    ground: &WorkerContext<'_>,
+    context: &WorkerContext<'_>,
     config: &WorkerConfig,
     drain: &DrainHandle,
     host: Arc<dyn DriveHost>,
 ) -> Arc<DriveSet> {
     let drives = Arc::new(DriveSet {
-        journal: ground.journal(),
-        metadata: ground.cluster.metadata.clone(),
+        journal: context.journal(),
+        metadata: context.cluster.metadata.clone(),
         host,
         workers: workers.clone(),
         changing: tokio::sync::Mutex::new(()),

@@ -26,6 +26,15 @@ pub(crate) fn on_signals() -> anyhow::Result<CancellationToken> {
     Ok(stop)
 }
 
+/// Cancels `stop` once `cause` is cancelled.
+pub(crate) fn when_cancelled(cause: &CancellationToken, stop: &CancellationToken) {
+    let (cause, stop) = (cause.clone(), stop.clone());
+    tokio::spawn(async move {
+        cause.cancelled().await;
+        stop.cancel();
+    });
+}
+
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
