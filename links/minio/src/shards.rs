@@ -130,10 +130,10 @@ impl PartBlocks {
         }
         if shards[..needed].contains(&None) {
             let codec =
-                ReedSolomon::new(needed, shards.len() - needed).map_err(io::Error::other)?;
+                ReedSolomon::new(needed, shards.len() - needed).map_err(reed_solomon_error)?;
             codec
                 .reconstruct_data(&mut shards)
-                .map_err(io::Error::other)?;
+                .map_err(reed_solomon_error)?;
         }
         let mut data = shards.into_iter().take(needed).flatten();
         let mut bytes: Vec<u8> = data.next().unwrap_or_default();
@@ -156,4 +156,8 @@ impl Pieces for PartBlocks {
         self.offset += bytes.len() as u64;
         Ok(Some(bytes))
     }
+}
+
+fn reed_solomon_error(error: reed_solomon_erasure::Error) -> io::Error {
+    io::Error::other(error.to_string())
 }
