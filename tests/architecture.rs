@@ -18,7 +18,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ),
     (
         "console",
-        "admin admin-api gateway iam identity metadata model net s3",
+        "admin admin-api gateway iam identity metadata model net s3 s3-client",
     ),
     (
         "admin",

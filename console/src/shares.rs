@@ -4,9 +4,12 @@
 //! expires with the key. Links are listed per key and not per user, because a user's restricted key
 //! must not see the links of a more privileged key.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use axum::body::Body;
 use holdfast_metadata::identity::console::{ConsoleRecord, RecordKind};
-use holdfast_s3::sigv4::{MAX_PRESIGN_SECS, SecretKey, Signer};
+use holdfast_s3::sigv4::{MAX_PRESIGN_SECS, SHARE_PARAMETER, share_secret};
+use holdfast_s3_client::{Key, Signing, UNSIGNED_PAYLOAD};
 use http::header::HOST;
 use http::uri::Authority;
 use http::{Method, StatusCode};
@@ -178,19 +181,25 @@ impl Console {
 
     fn share_view(&self, user: &User, record: ConsoleRecord) -> Reply<ShareView> {
         let share: Share = serde_json::from_str(&record.detail).map_err(ConsoleError::internal)?;
-        let signer = Signer {
-            access_key: user.access_key(),
-            secret: &SecretKey::new(&user.secret),
-            token: user.token.as_deref(),
+        let key = Key {
+            access_key: user.access_key().to_owned(),
+            secret_key: share_secret(&user.secret, &record.id),
+        };
+        let mut parameters = vec![(SHARE_PARAMETER, record.id.as_str())];
+        parameters.extend(share.version_id.as_deref().map(|id| ("versionId", id)));
+        parameters.extend(user.token.as_deref().map(|it| ("X-Amz-Security-Token", it)));
+        let target = s3_head(Method::GET, &share.bucket, &share.key, &parameters)?.uri;
+        let signing = Signing {
+            url: &target.to_string(),
+            payload_hash: UNSIGNED_PAYLOAD,
             service: "s3",
             region: &self.parts.region,
-            now_ms: share.created_ms,
+            now: UNIX_EPOCH + Duration::from_millis(share.created_ms),
         };
         let host = share.origin.split_once("://").unwrap_or_default().1;
         let path = s3_path(&share.bucket, &share.key);
-        let more = Vec::from_iter(share.version_id.as_deref().map(|id| ("versionId", id)));
         let seconds = record.expires_ms.saturating_sub(share.created_ms) / 1000;
-        let query = signer.share_query(&record.id, (host, &path), &more, seconds);
+        let query = key.presign_get(host, &signing, Duration::from_secs(seconds));
         let url = format!(
             "{}{path}?{}",
             share.origin,

@@ -1,7 +1,7 @@
 //! A signed-in user, and the requests that the console sends with their key.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::{Body, to_bytes};
 use holdfast_gateway::audit::ViaConsole;
@@ -9,12 +9,14 @@ use holdfast_gateway::pipeline::InternalBody;
 use holdfast_identity::session_token;
 use holdfast_metadata::identity::Caller;
 use holdfast_s3::response::ResponseBody;
-use holdfast_s3::sigv4::{SecretKey, Signer, encode_query_component};
+use holdfast_s3::sigv4::{encode_path, encode_query_component};
 use holdfast_s3::xml::Element;
+use holdfast_s3_client::{Key, Signing, UNSIGNED_PAYLOAD};
 use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt as _, Empty};
+use sha2::{Digest as _, Sha256};
 
 use crate::Console;
 use crate::error::{ConsoleError, Reply};
@@ -111,15 +113,29 @@ impl Console {
             head.extensions.insert(unknown);
         }
         head.extensions.insert(ViaConsole);
-        let signer = Signer {
-            access_key: user.access_key(),
-            secret: &SecretKey::new(&user.secret),
-            token: user.token.as_deref(),
+        if let Some(token) = &user.token {
+            let token = HeaderValue::try_from(token).map_err(ConsoleError::internal)?;
+            head.headers.insert("x-amz-security-token", token);
+        }
+        let key = Key {
+            access_key: user.access_key().to_owned(),
+            secret_key: user.secret.clone(),
+        };
+        // The signer takes the path as it is, but a browser's path may not be in canonical form.
+        let path = encode_path(head.uri.path());
+        let hash = body.map(|body| hex::encode(Sha256::digest(body)));
+        let signing = Signing {
+            url: &format!("{path}?{}", head.uri.query().unwrap_or_default()),
+            payload_hash: hash.as_deref().unwrap_or(UNSIGNED_PAYLOAD),
             service,
             region: &self.parts.region,
-            now_ms: self.metadata().now_ms(),
+            now: UNIX_EPOCH + Duration::from_millis(self.metadata().now_ms()),
         };
-        signer.sign(head, body).map_err(ConsoleError::internal)
+        let mut request = Request::from_parts(head.clone(), ());
+        key.sign(&mut request, &signing)
+            .map_err(ConsoleError::internal)?;
+        head.headers = request.into_parts().0.headers;
+        Ok(())
     }
 
     pub(crate) async fn send_to_s3(

@@ -3,6 +3,7 @@
 //! [`Client`] builds path-style requests, retries reads and turns error responses into [`Error`]. A [`Transport`]
 //! delivers them: [`HttpTransport`] signs and sends them to a checked address, in the region of their bucket.
 //! `holdfast bench` and `holdfast admin` use only [`Key::sign`], because they must not retry or share connections.
+//! The console also uses only the signer, because its requests stay within the process.
 
 mod backoff;
 mod error;

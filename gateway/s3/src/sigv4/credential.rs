@@ -6,6 +6,15 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_identity::Identity;
 
+/// The query parameter with the id of a share link: a presigned URL that the console can revoke.
+pub const SHARE_PARAMETER: &str = "x-holdfast-share";
+
+/// Derives the secret that signs the share link `id`. Releases that don't check for revoked links
+/// don't derive it either, so they refuse the link.
+pub fn share_secret(secret: &str, id: &str) -> String {
+    format!("{secret}\nshare {id}")
+}
+
 /// The secret half of a key pair. Never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretKey(String);
@@ -16,11 +25,10 @@ impl SecretKey {
         Self(secret.into())
     }
 
-    /// Derives the secret that signs the share link `id`. Releases that don't check for revoked
-    /// links don't derive it either, so they refuse the link.
+    /// See [`share_secret`].
     #[must_use]
     pub fn for_share(&self, id: &str) -> Self {
-        Self(format!("{}\nshare {id}", self.0))
+        Self(share_secret(&self.0, id))
     }
 
     pub(crate) fn expose(&self) -> &str {

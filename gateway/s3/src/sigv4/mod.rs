@@ -24,7 +24,6 @@ mod policy;
 mod query;
 pub(super) mod redact;
 mod scope;
-mod signer;
 #[cfg(test)]
 pub(super) mod tests;
 mod token;
@@ -34,13 +33,14 @@ pub use crate::sigv2::Version2;
 pub use canonical::{decode_query, encode_path, encode_query_component};
 pub use chunk::ChunkSigner;
 pub use claimed::{claimed_access_key, claimed_service, is_signed};
-pub use credential::{Credential, CredentialStore, CredentialStoreError, SecretKey};
+pub use credential::{
+    Credential, CredentialStore, CredentialStoreError, SHARE_PARAMETER, SecretKey, share_secret,
+};
 pub use error::AuthError;
 pub use key::{SigningContext, SigningKey};
 pub use payload::{Payload, PayloadMode};
 pub use policy::PolicyClaim;
 pub use scope::{AmzDate, CredentialScope};
-pub use signer::{SHARE_PARAMETER, Signer};
 pub use token::claimed_token;
 pub use verify::{
     AuthMethod, Authenticated, BufferedBody, MAX_CLOCK_SKEW_SECS, MAX_PRESIGN_SECS, Verifier,

@@ -35,12 +35,6 @@ impl AmzDate {
             .map(|at| Self(at.assume_utc()))
     }
 
-    /// Converts seconds since 1970. A time beyond the year 9999 becomes the start of 1970.
-    pub(super) fn from_unix_secs(secs: u64) -> Self {
-        let at = OffsetDateTime::from_unix_timestamp(secs.cast_signed());
-        Self(at.unwrap_or(OffsetDateTime::UNIX_EPOCH))
-    }
-
     /// Returns the seconds since 1970, or 0 for an earlier time.
     pub fn unix_secs(self) -> u64 {
         u64::try_from(self.0.unix_timestamp()).unwrap_or(0)
