@@ -1,41 +1,36 @@
 //! URL encoding: decodes paths, encodes names for listings, and converts continuation tokens.
 
-use std::fmt::Write;
-
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::error::{ErrorCode, S3Error};
 use super::op::ListPosition;
+
+const ESCAPED_IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'*')
+    .remove(b'/');
 
 /// Decodes `%XX` exactly once. Unlike in a form, `+` stays a plus.
 ///
 /// # Errors
 /// `InvalidURI` for a `%` without two hex digits, or bytes that are not UTF-8.
 pub fn decode_path(raw: &str) -> Result<String, S3Error> {
-    let mut decoded = Vec::with_capacity(raw.len());
-    let mut bytes = raw.bytes();
-    while let Some(byte) = bytes.next() {
-        if byte != b'%' {
-            decoded.push(byte);
-            continue;
-        }
-        let (high, low) = (
-            bytes.next().and_then(hex_digit),
-            bytes.next().and_then(hex_digit),
-        );
-        match (high, low) {
-            (Some(high), Some(low)) => decoded.push(high << 4 | low),
-            _ => return Err(S3Error::new(ErrorCode::InvalidURI).with("URI", raw)),
-        }
+    let invalid = || S3Error::new(ErrorCode::InvalidURI).with("URI", raw);
+    // The decoder would pass a bad escape through unchanged.
+    let starts_with_two_hex_digits = |text: &str| {
+        let digits = text.as_bytes().first_chunk::<2>();
+        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
+    if !raw.split('%').skip(1).all(starts_with_two_hex_digits) {
+        return Err(invalid());
     }
-    String::from_utf8(decoded).map_err(|_| S3Error::new(ErrorCode::InvalidURI).with("URI", raw))
-}
-
-fn hex_digit(byte: u8) -> Option<u8> {
-    char::from(byte)
-        .to_digit(16)
-        .and_then(|digit| u8::try_from(digit).ok())
+    let mut decoded = Vec::with_capacity(raw.len());
+    decoded.extend(percent_decode_str(raw));
+    String::from_utf8(decoded).map_err(|_| invalid())
 }
 
 /// Encodes a name for a listing with `encoding-type=url`, in a form that all common decoders read
@@ -43,17 +38,7 @@ fn hex_digit(byte: u8) -> Option<u8> {
 /// not convert.
 pub fn encode_name(name: &str) -> String {
     let mut encoded = String::with_capacity(name.len() + 16);
-    for byte in name.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'*' | b'/' => {
-                encoded.push(char::from(byte));
-            }
-            // Writing to a String can't fail.
-            other => {
-                let _infallible = write!(encoded, "%{other:02X}");
-            }
-        }
-    }
+    encoded.extend(utf8_percent_encode(name, ESCAPED_IN_NAMES));
     encoded
 }
 
