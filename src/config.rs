@@ -6,6 +6,7 @@
 mod alerts;
 mod audit;
 mod edge;
+pub(crate) mod environment_file;
 mod kms;
 pub(crate) mod listener;
 mod metadata;

@@ -17,6 +17,7 @@ use holdfast_runtime::read_text;
 use holdfast_s3_client::Key;
 
 use crate::cli::ConnectionArgs;
+use crate::config::environment_file::assignments;
 use crate::config::{
     ADMIN_LISTEN, Config, DEFAULT_DATA, TLS_CERT, TLS_KEY, TlsConfig, listener, reachable,
 };
@@ -259,35 +260,6 @@ fn unreadable(file: &Path, error: &std::io::Error) -> String {
         ErrorKind::PermissionDenied => format!("this user may not read {file}, so try sudo"),
         _ => format!("can't read {file}: {error}"),
     }
-}
-
-/// The `NAME=value` lines of a systemd `EnvironmentFile`. The last line for a name wins.
-fn assignments(text: &str) -> Variables {
-    let assignment = |line: &str| {
-        let (name, value) = line.split_once('=')?;
-        Some((name.trim().to_owned(), unquote(value.trim())))
-    };
-    let lines = text.lines();
-    let mut variables: Variables = lines.filter_map(assignment).collect();
-    variables.retain(|_, value| !value.is_empty());
-    variables
-}
-
-/// Single quotes are literal. In double quotes a backslash escapes ``"\`$``, and without quotes every character.
-fn unquote(value: &str) -> String {
-    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    if let Some(literal) = within('\'') {
-        return literal.to_owned();
-    }
-    let quoted = within('"');
-    let mut characters = quoted.unwrap_or(value).chars().peekable();
-    let mut plain = String::new();
-    while let Some(character) = characters.next() {
-        let escaped = characters
-            .next_if(|next| character == '\\' && (quoted.is_none() || "\"\\`$".contains(*next)));
-        plain.push(escaped.unwrap_or(character));
-    }
-    plain
 }
 
 const PACKAGED: &str = "/etc/holdfast/holdfast.toml";

@@ -19,9 +19,11 @@ use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_metadata::model::AccessKey;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::durable::NewFile;
+use holdfast_runtime::read_text;
 use holdfast_types::ClusterId;
 
 use super::{Prepared, Settings, first_start, root_key_file};
+use crate::config::environment_file::assignments;
 use crate::minio_server::variables::ROOT_KEY;
 use crate::start::drives::folders;
 
@@ -266,7 +268,7 @@ pub(crate) async fn restore(
 
 /// Reads the key from the file. Returns `None` if there is no file.
 pub(crate) fn read(file: &Path) -> anyhow::Result<Option<KeyPair>> {
-    let text = match fs::read_to_string(file) {
+    let text = match read_text(file) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {
@@ -280,11 +282,11 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Option<KeyPair>> {
             file.display()
         );
     }
+    let variables = assignments(&text);
     let value = |name: &str| {
-        text.lines()
-            .filter_map(|line| line.trim().strip_prefix("export "))
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
-            .map(|value| value.trim_matches('\'').to_owned())
+        variables
+            .get(&format!("export {name}"))
+            .cloned()
             .with_context(|| format!("{} has no line `export {name}=...`", file.display()))
     };
     let pair = KeyPair::import(value(ACCESS_KEY)?, value(SECRET_KEY)?)

@@ -281,12 +281,11 @@ fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyho
 
 fn client_variables(out: &Path, plan: &Plan, secrets: &Secrets) -> String {
     let endpoint = edge::endpoint(plan);
+    let access_key = secrets.variable("HOLDFAST_ACCESS_KEY");
+    let secret_key = secrets.variable("HOLDFAST_SECRET_KEY");
     let variables = [
-        ("AWS_ACCESS_KEY_ID", secrets.variable("HOLDFAST_ACCESS_KEY")),
-        (
-            "AWS_SECRET_ACCESS_KEY",
-            secrets.variable("HOLDFAST_SECRET_KEY"),
-        ),
+        ("AWS_ACCESS_KEY_ID", access_key.as_str()),
+        ("AWS_SECRET_ACCESS_KEY", secret_key.as_str()),
         ("AWS_DEFAULT_REGION", plan.region.as_str()),
         ("AWS_ENDPOINT_URL", endpoint.as_str()),
     ];

@@ -192,15 +192,16 @@ fn with_keys_in_use(environment: &str, sources: &[Source]) -> String {
     );
     let mut environment = environment.to_owned();
     for name in ["HOLDFAST_ACCESS_KEY", "HOLDFAST_SECRET_KEY"] {
-        let value = used.first().map_or("", |it| variable(it, name));
+        let value = variable(used.first().copied().unwrap_or_default(), name);
         if !value.is_empty() && value != variable(&environment, name) {
-            environment = with_variable(&environment, name, &shell_word(value));
+            environment = with_variable(&environment, name, &shell_word(&value));
         }
     }
     // Halfway through a rotation, the longest list has the newest key first.
-    used.sort_by_key(|it| std::cmp::Reverse(master_keys(it).count()));
-    let keys = distinct(used.into_iter().flat_map(master_keys));
-    match keys.is_empty() || keys.iter().copied().eq(master_keys(&environment)) {
+    used.sort_by_key(|it| std::cmp::Reverse(master_keys(it).len()));
+    let listed = Vec::from_iter(used.into_iter().flat_map(master_keys));
+    let keys = distinct(listed.iter().map(String::as_str));
+    match keys.is_empty() || keys == master_keys(&environment) {
         true => environment,
         false => with_variable(&environment, MASTER_KEYS, &keys.join(",")),
     }

@@ -15,6 +15,7 @@ use super::database::{self, DatabaseSecrets};
 use super::plan::{Plan, START_OVER};
 use crate::admin::certs::CertsFolder;
 use crate::admin::certs::folder::{PRIVATE, make_folder, read, write_changed};
+use crate::config::environment_file::assignments;
 
 pub(super) struct Secrets {
     /// The text of `/etc/holdfast/environment`.
@@ -95,7 +96,7 @@ impl Secrets {
             return Ok(());
         };
         let file = out.join(ENVIRONMENT);
-        let url = database::with_servers(self.variable(URL), plan).with_context(|| {
+        let url = database::with_servers(&self.variable(URL), plan).with_context(|| {
             format!(
                 "{URL} in {} must have the form postgres://USER:PASSWORD@HOSTS/DATABASE",
                 file.display()
@@ -106,13 +107,14 @@ impl Secrets {
     }
 
     /// The value of a variable of the environment file; empty if it is not set.
-    pub(super) fn variable(&self, name: &str) -> &str {
+    pub(super) fn variable(&self, name: &str) -> String {
         variable(&self.environment, name)
     }
 
     pub(super) fn master_key_ids(&self) -> anyhow::Result<Vec<String>> {
-        let id = |key| Ok(MasterKey::parse(key, 0)?.id().as_str().to_owned());
+        let id = |key: String| Ok(MasterKey::parse(&key, 0)?.id().as_str().to_owned());
         let ids = master_keys(&self.environment)
+            .into_iter()
             .map(id)
             .collect::<anyhow::Result<_>>();
         ids.with_context(|| format!("{MASTER_KEYS} in the folder's file `{ENVIRONMENT}`"))
@@ -120,15 +122,14 @@ impl Secrets {
 }
 
 /// The value of a variable in the text of an environment file; empty if it is not set.
-pub(super) fn variable<'a>(environment: &'a str, name: &str) -> &'a str {
-    let pairs = environment.lines().filter_map(|it| it.split_once('='));
-    let last = pairs.rev().find(|(key, _)| key.trim() == name);
-    last.map_or("", |(_, value)| value.trim().trim_matches(['"', '\'']))
+pub(super) fn variable(environment: &str, name: &str) -> String {
+    assignments(environment).remove(name).unwrap_or_default()
 }
 
-pub(super) fn master_keys(environment: &str) -> impl Iterator<Item = &str> {
-    let keys = variable(environment, MASTER_KEYS).split(',');
-    keys.map(str::trim).filter(|it| !it.is_empty())
+pub(super) fn master_keys(environment: &str) -> Vec<String> {
+    let list = variable(environment, MASTER_KEYS);
+    let keys = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+    keys.map(str::to_owned).collect()
 }
 
 /// Returns `environment` with a new value for an existing variable.

@@ -158,7 +158,7 @@ impl Replacement {
         }
         let file = out.join(ENVIRONMENT);
         let environment = read_existing(&file)?;
-        let url = with_login(variable(&environment, URL), role, password).with_context(|| {
+        let url = with_login(&variable(&environment, URL), role, password).with_context(|| {
             format!(
                 "{URL} in {} must have the form postgres://USER:PASSWORD@HOSTS/DATABASE",
                 file.display()
