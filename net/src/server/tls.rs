@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use holdfast_runtime::decode_text;
 use parking_lot::{Mutex, RwLock};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
@@ -458,10 +459,9 @@ fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
         path: path.to_owned(),
         source,
     })?;
-    Ok(content
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&content)
-        .to_vec())
+    // Other bytes go to the PEM parser as they are. It skips comments in any encoding, and the
+    // error for a DER file says how to convert it.
+    Ok(decode_text(&content).map_or(content, String::into_bytes))
 }
 
 /// HTTP/1.1 is preferred, as in S3 itself. Most clients offer both, and with HTTP/1.1 each transfer
