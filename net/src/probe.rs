@@ -87,8 +87,6 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        crate::wire::crypto_provider()
-            .signature_verification_algorithms
-            .supported_schemes()
+        crate::wire::SIGNATURE_ALGORITHMS.supported_schemes()
     }
 }

@@ -5,13 +5,13 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use async_recursion::async_recursion as boxed;
 use rustls::ClientConfig;
 use rustls::client::VerifierBuilderError;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -167,6 +167,35 @@ pub(crate) fn crypto_provider() -> CryptoProvider {
     groups.sort_by_key(|it| it.name() == rustls::NamedGroup::secp384r1);
     provider
 }
+
+/// The algorithms with which the signatures of a handshake are verified.
+pub(crate) static SIGNATURE_ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
+    LazyLock::new(|| crypto_provider().signature_verification_algorithms);
+
+/// The methods with which a certificate verifier checks that the other side has its certificate's
+/// key. It is a macro because rustls declares them in two traits, for servers and for clients.
+macro_rules! verify_handshake_signatures {
+    () => {
+        $crate::wire::verify_handshake_signatures!(verify_tls12_signature);
+        $crate::wire::verify_handshake_signatures!(verify_tls13_signature);
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            $crate::wire::SIGNATURE_ALGORITHMS.supported_schemes()
+        }
+    };
+    ($verify:ident) => {
+        fn $verify(
+            &self,
+            message: &[u8],
+            certificate: &rustls::pki_types::CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            let algorithms = &$crate::wire::SIGNATURE_ALGORITHMS;
+            rustls::crypto::$verify(message, certificate, signed, algorithms)
+        }
+    };
+}
+pub(crate) use verify_handshake_signatures;
 
 /// Explains an error of rustls, if it is about a kind of certificate that rustls does not support.
 pub(crate) fn unsupported_certificate(error: &str) -> Option<&'static str> {

@@ -11,16 +11,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::request::Parts;
 use parking_lot::{Mutex, RwLock};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
-    ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DistinguishedName, Error, OtherError, ServerConfig,
+    SignatureScheme,
 };
 use tokio_rustls::TlsConnector;
 use tracing::info;
@@ -31,7 +31,7 @@ use super::credentials::{Credentials, Expiry};
 use super::refusals::Cause;
 use super::{Peer, PeerError, PeerFiles, PeerRole};
 use crate::server::{Tls, provider};
-use crate::wire::{TlsError, Wire, server_name};
+use crate::wire::{TlsError, Wire, server_name, verify_handshake_signatures};
 
 /// The TLS server name at which an admin listener presents its peer certificate instead of the HTTPS certificate.
 pub(crate) const PEER_SERVER_NAME: &str = "peer.holdfast.invalid";
@@ -109,7 +109,7 @@ impl TlsProof {
         let config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .expect("ring speaks TLS 1.2 and 1.3")
-            .with_client_cert_verifier(Arc::new(AnyClient(Arc::clone(&self.provider))))
+            .with_client_cert_verifier(Arc::new(AnyClient))
             .with_cert_resolver(resolver);
         Tls::of_config(config)
     }
@@ -201,7 +201,7 @@ impl fmt::Debug for TlsProof {
 
 /// Accepts any client certificate whose key the client has. [`TlsProof::admit`] validates it later.
 #[derive(Debug)]
-struct AnyClient(Arc<CryptoProvider>);
+struct AnyClient;
 
 impl ClientCertVerifier for AnyClient {
     fn client_auth_mandatory(&self) -> bool {
@@ -221,29 +221,7 @@ impl ClientCertVerifier for AnyClient {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
+    verify_handshake_signatures!();
 }
 
 /// Wraps a cause so that its `Debug` output is its message, because rustls reports errors with
@@ -301,28 +279,5 @@ impl ServerCertVerifier for ExpectedServer {
         judged.map_err(|cause| CertificateError::Other(OtherError(Arc::new(Reason(cause)))).into())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.proof.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.proof.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = &self.proof.provider.signature_verification_algorithms;
-        algorithms.supported_schemes()
-    }
+    verify_handshake_signatures!();
 }
