@@ -4,7 +4,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_codec::Vectorized;
@@ -15,16 +14,16 @@ use holdfast_metadata::repair::samples::{SampleRule, Share};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_storage_node::disk::{Disk, SimDisk, Survival};
 use holdfast_storage_node::{
-    DriveConfig, DriveIdentity, Finding, LocalStore, NotTaken, ScrubReport, ScrubStep, StoreConfig,
-    format_disk,
+    DriveConfig, DriveIdentity, LocalStore, ScrubStep, StoreConfig, format_disk,
 };
 use holdfast_types::{
-    BlobId, BlobLocation, Clock, ClusterId, DriveId, FailureDomain, FragmentId, FragmentStore,
-    Generation, Layout, ManualClock, Pool, Region, SizeRule,
+    BlobId, BlobLocation, Clock, ClusterId, DriveId, FailureDomain, FragmentStore, Generation,
+    Layout, ManualClock, Pool, Region, SizeRule,
 };
 use holdfast_workers::healing::verify::{Depth, Report, Verifier, Watch};
 use holdfast_workers::{
-    Inventory, LostDrives, Patience, Progress, Repairer, Sampler, Sweeper, WorkError, Worker,
+    DriveScrub, Inventory, LostDrives, Patience, Progress, Repairer, Sampler, Sweeper, WorkError,
+    Worker,
 };
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -342,12 +341,13 @@ impl Process {
     /// Verifies every block on every drive that can be read.
     pub(crate) async fn scrub(&self) {
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
-        for mut scrub in self.store.scrubs(&clock) {
+        for scrub in self.store.scrubs(&clock) {
+            let mut scrub = DriveScrub::new(scrub, &self.metadata, &clock);
             // Run two cycles, because the first may have begun before the damage.
             for _ in 0..2 {
                 self.clock.advance_ms(2000);
                 for _ in 0..100_000 {
-                    match scrub.step(&Notes(&self.metadata)).await.unwrap() {
+                    match scrub.step().await.unwrap() {
                         ScrubStep::More => {}
                         ScrubStep::Done | ScrubStep::Away => break,
                     }
@@ -370,30 +370,5 @@ impl Process {
         };
         let never = CancellationToken::new();
         verifier.run(depth, &Watch::new(), &never).await.unwrap()
-    }
-}
-
-/// Records scrub findings as debts (pending repairs).
-struct Notes<'n>(&'n Metadata);
-
-#[async_trait]
-impl ScrubReport for Notes<'_> {
-    async fn bad(
-        &self,
-        drive: DriveId,
-        fragment: &FragmentId,
-        finding: Finding,
-    ) -> Result<(), NotTaken> {
-        let debt = Debt {
-            fragment: fragment.clone(),
-            drive: Some(drive),
-            kind: match finding {
-                Finding::Missing => DebtKind::Missing,
-                Finding::Corrupt => DebtKind::Corrupt,
-            },
-        };
-        let report = ReportDebts { debts: vec![debt] };
-        let noted = self.0.report_debts(report).await;
-        noted.map_err(|error| NotTaken(error.to_string()))
     }
 }

@@ -33,6 +33,14 @@ impl DriveScrub {
             clock: Arc::clone(clock),
         }
     }
+
+    /// Runs one step of the scrub, and records its findings.
+    ///
+    /// # Errors
+    /// If a finding can't be recorded.
+    pub async fn step(&mut self) -> Result<ScrubStep, NotTaken> {
+        self.scrub.step(&self.notes).await
+    }
 }
 
 #[async_trait]
@@ -68,7 +76,7 @@ impl Worker for DriveScrub {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        match self.scrub.step(&self.notes).await {
+        match self.step().await {
             // The scrub throttles itself, with a pause after each piece.
             Ok(ScrubStep::More | ScrubStep::Done | ScrubStep::Away) => Ok(Progress::Idle),
             Err(NotTaken(reason)) => Err(WorkError::Metadata(
