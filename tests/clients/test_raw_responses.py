@@ -27,9 +27,11 @@ class Raw:
             connection.sendall("\r\n".join(lines).encode() + body)
             head, _, self.body = response.read().decode().partition("\r\n\r\n")
         self.status, *lines = head.split("\r\n")
+        self.names = [line.split(": ", 1)[0] for line in lines]
         self.headers = dict(line.split(": ", 1) for line in lines)
-        for name in self.headers:
+        for name in self.names:
             assert name == spelled(name), head
+            assert name == "Vary" or self.names.count(name) == 1, head
         assert re.fullmatch(DATE, self.headers["Date"])
 
     def has(self, status, names=""):
@@ -75,7 +77,7 @@ def test_a_name_that_is_sent_twice(holdfast, s3, bucket):
     client = holdfast.client("s3")
     client.meta.events.register("before-sign.s3", note)
     client.put_object(Bucket=bucket, Key="k", SSECustomerAlgorithm="AES256", SSECustomerKey=os.urandom(32))
-    Raw(holdfast, "GET", f"/{bucket}/k", headers=sent).has("200 OK", "Vary")
+    assert Raw(holdfast, "GET", f"/{bucket}/k", headers=sent).has("200 OK", "Vary").names.count("Vary") == 2
 
 
 def test_a_preflight(holdfast, s3, bucket):
