@@ -30,7 +30,8 @@ fn main() -> ExitCode {
     if !cfg!(feature = "mutants") {
         holdfast_types::mutant::disable();
     }
-    // Before the arguments are parsed, which may print warnings.
+    // `limit_arenas` may restart the process. It must run before the arguments are parsed, or their
+    // warnings would be printed twice.
     let words = Vec::from_iter(std::env::args_os().skip(1).take(2));
     let words = Vec::from_iter(words.iter().map(|it| it.to_str().unwrap_or_default()));
     if let [

@@ -1,5 +1,7 @@
-//! `holdfast server`: translates the command line and the settings of `minio server` to those of `serve`, and takes
-//! over MinIO's volume. `holdfast_identity::minio_habits` decides what happens to each setting.
+//! `holdfast server`: translates the command line and the settings of `minio server` to those of
+//! `serve`, and takes over MinIO's *volume*: the buckets, users and settings that a stopped MinIO
+//! left in the same folders. `holdfast_identity::minio_habits` decides what happens to each
+//! setting.
 
 mod address;
 mod env_file;

@@ -47,8 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) master_keys: Arc<MasterKeys>,
     pub(crate) root_access_key: String,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Reports the reads of this process to sweepers in other processes. `None` for `serve`, which
-    /// has no other processes.
+    /// Reports the running reads of this process, so that other processes don't delete their data.
+    /// `None` for `serve`, which has no other processes.
     pub(crate) reads: Option<ReadsReporter>,
     pub(crate) https: Https,
     pub(crate) requests: RequestHealth,

@@ -54,8 +54,8 @@ pub(crate) fn run(args: &VerifyArgs) -> anyhow::Result<()> {
     tell(&report, args.json)
 }
 
-/// Returns how old a fragment without a row must be before it is reported. By then the inventory
-/// must have found it.
+/// Returns how old a fragment without a metadata row must be before it is reported. By then the
+/// inventory, the worker that compares the drives with the metadata, must have found it.
 pub(crate) fn grace_ms(workers: &WorkerConfig) -> u64 {
     let found_after = workers
         .unknown_age_seconds

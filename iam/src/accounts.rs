@@ -1,4 +1,8 @@
-//! Accounts. Only principals of the first account have the `admin:` actions that manage them.
+//! The IAM calls on accounts. An account owns buckets and users. The *first account* exists in
+//! every store, and only its principals have the `admin:` actions that manage the others.
+//!
+//! A [`Session`] is one authenticated request. Its `change` commits a plan, and plans again after a
+//! concurrent change.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;

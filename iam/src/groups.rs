@@ -1,4 +1,7 @@
 //! Groups and their members. Joining or leaving a group adds or removes all of its policies.
+//!
+//! The calls are methods of [`Session`], which is one authenticated request. Its `change` commits a
+//! plan, and plans again after a concurrent change.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamUser};

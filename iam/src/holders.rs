@@ -1,4 +1,5 @@
-//! Finds users, groups and roles for a call, and reads the policies that they hold.
+//! Finds users, groups and roles for an IAM call, and reads their policies. A *holder* is any of
+//! the three, as the owner of inline and attached policies.
 
 use holdfast_metadata::identity::{IamGroup, IamRole, IamUser};
 

@@ -1,4 +1,9 @@
-//! Authorizes calls, and rejects changes that would grant a permission that the caller lacks.
+//! Authorizes IAM calls, and prevents privilege escalation.
+//!
+//! The `authorize*` methods evaluate the caller's policies for one action. The `check_may_*`
+//! methods reject a change that would grant a permission that the caller lacks. Removing a Deny
+//! counts as granting what it denied. All are methods of [`Session`], which is one authenticated
+//! request.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -4,6 +4,9 @@
 //! A session never outlives the key or session that it was obtained with. Its role's permissions
 //! are loaded for each request. Its session policies are fixed at creation, so they can never be
 //! widened.
+//!
+//! A session's *parent* is the key, token or session that it was obtained with. The type
+//! [`Session`] is something else: one authenticated request to the IAM service.
 
 mod tags;
 mod web_identity;

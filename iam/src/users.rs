@@ -1,4 +1,5 @@
-//! Users and their tags.
+//! The IAM calls on users and their tags. They are methods of [`Session`], which is one
+//! authenticated request. Its `change` commits a plan, and plans again after a concurrent change.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,12 @@
 //!
 //! The check is conservative: it can reject a harmless change, but never accepts one that grants
 //! more than the granter has. Each pair of an action pattern and a resource pattern must lie inside
-//! a single Allow of the granter, and outside all of the granter's Denies. The granter's key limit
-//! must pass the same test. Bucket policies and ACLs are not read.
+//! a single Allow of the granter, and outside all of the granter's Denies. The granter's *key
+//! limit*, an optional policy that caps what its access key may do, must pass the same test. Bucket
+//! policies and ACLs are not read.
+//!
+//! A granter *covers* a permission if it has that permission itself. The IAM service calls these
+//! checks before it stores a policy or creates a key.
 
 use std::slice;
 

@@ -1,6 +1,9 @@
 //! The result of an evaluation, with its explanation.
 //!
 //! A decision borrows from the query, and text is produced only when it is displayed.
+//!
+//! A *fork* is a bucket that inherits the objects of a *base* bucket, and the base's Denies on
+//! reading them. A *key limit* is a policy that caps what one access key may do.
 
 use std::fmt;
 

@@ -1,4 +1,9 @@
-//! Upper bounds on the permissions of a single access key.
+//! Upper bounds on the permissions of a single access key. A *key limit* is a policy that must
+//! allow each request of its key, and grants nothing itself.
+//!
+//! There are two kinds. Keys from IAM can have any identity policy. Keys from `holdfast admin key
+//! create` have a restricted form, [`KeyPolicy`], whose stored JSON older releases must be able to
+//! read.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Authentication between the processes of a cluster.
 //!
-//! A process that serves peers knows who sent each request. Nodes accept requests from gateways and
-//! workers, but never from each other. A gateway or worker talks only to the node that it intended
-//! to reach.
+//! A *peer* is a gateway, a worker or a storage node. A process that serves peers knows which of
+//! them sent each request. Nodes accept requests from gateways and workers, but never from each
+//! other. A gateway or worker talks only to the node that it intended to reach.
 //!
 //! Peers authenticate by mutual TLS under the cluster's own certificate authority
 //! ([`PeersConfig::Tls`]) or, if a service mesh terminates TLS, by signing each request with a

@@ -1,4 +1,6 @@
-//! Sends signed requests over a pool of connections to a validated address.
+//! Sends signed requests over a pool of connections. The connector refuses addresses outside the
+//! allowed ranges. The transport also follows a bucket to its region, and corrects for the
+//! service's clock skew.
 
 mod address;
 mod deadline;

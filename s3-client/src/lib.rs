@@ -1,4 +1,4 @@
-//! Requests to another S3 service, for imports and links.
+//! Requests to another S3 service, for importing its buckets and for replicating to it.
 //!
 //! [`Client`] builds path-style requests, retries reads and turns error responses into [`Error`]. A [`Transport`]
 //! delivers them: [`HttpTransport`] signs and sends them to a checked address, in the region of their bucket.

@@ -1,8 +1,9 @@
 //! Reads a metadata backup that was stored in a bucket directly from the drives, without any
 //! metadata.
 //!
-//! The backup's manifest lists its blobs. The location and layout of their fragments are found by
-//! searching the drives. Nothing on the drives is changed.
+//! The backup's *manifest*, a small file on every drive, lists the blobs that hold its bytes. The
+//! location and layout of their fragments are found by searching the drives. Nothing on the drives
+//! is changed.
 
 pub(super) mod command;
 mod nodes;

@@ -1,4 +1,7 @@
 //! Finds the storage nodes that respond to other processes, but not to this one.
+//!
+//! A gateway or worker lists them in its heartbeat, so that the status can tell a network partition
+//! from a dead node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
-//! Describes a process's data folder for its heartbeats, so that the status recognises the successor of a dead process.
+//! Describes a process's data folder for its heartbeats.
+//!
+//! A restarted process registers under a new id. The folder's identity lets the status recognise it
+//! as the successor of the dead process that used the same folder.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,5 +1,8 @@
 //! Detects that a process's region was removed with `region forget`, either before the process
 //! started or while it was cut off or frozen.
+//!
+//! `region forget` gives up a lost region for good. It leaves a value in the database, the
+//! *forgotten mark*, which differs each time. A process that sees this value change stops.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
-//! Joins a gateway or worker to its cluster: opens the database, checks the cluster's fixed
-//! settings, loads the keys and connects to the storage nodes.
+//! Joins a gateway or worker to its cluster, and leaves it at shutdown.
+//!
+//! Joining opens the database, checks the settings that the cluster's first start fixed, loads the
+//! keys and connects to the storage nodes. It also starts two tasks. The heartbeat keeps this
+//! process's rows in the process table current. The *marker* records the database's identity and
+//! progress on the drives, so that a replaced or rolled-back database is detected.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
@@ -158,6 +162,7 @@ pub(super) struct Joined {
     pub(super) gateway_id: Option<Uuid>,
     /// Once this is set, heartbeats report slow drives and the failures of external services.
     pub(super) reported: Arc<OnceLock<Reported>>,
+    /// A shared lock on the database, which excludes `holdfast serve` and schema migrations.
     sharing: Option<SoleServer>,
     presence: KeptPresence,
 }

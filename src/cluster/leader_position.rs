@@ -1,7 +1,8 @@
-//! `DATA/leader-position`: a recent position of PostgreSQL's leader, as the text of a session token.
+//! `DATA/leader-position`: a recent position in the write-ahead log of PostgreSQL's leader, in the
+//! text form of a session token.
 //!
-//! A gateway that starts without a leader reads only from a standby that has this position. A standby whose replication
-//! broke long ago would accept deleted access keys.
+//! A gateway that starts without a leader reads only from a standby that has replayed this
+//! position. Otherwise a standby whose replication broke long ago would accept deleted access keys.
 
 use std::fs;
 use std::path::{Path, PathBuf};

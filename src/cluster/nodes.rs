@@ -1,4 +1,7 @@
-//! This process's view of the storage nodes.
+//! A gateway's or worker's view of the storage nodes.
+//!
+//! Background tasks read the list of nodes from the database, poll each node for the state of its
+//! drives, and renew and save this process's certificate.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Renews the peer certificates of a cluster's members.
 //!
-//! A process with a renewer renews the certificates of the storage nodes in the database, and of
-//! the gateways and workers whose heartbeat carries a request. It records each renewal in the
-//! database. Gateways and workers read their new certificates from there, and nodes are sent
-//! theirs. If several workers renew one certificate at once, its holder keeps the one that expires
-//! later.
+//! A *renewer* is a signing key that workers have. A process with one renews the certificates of
+//! the storage nodes in the database, and of the gateways and workers whose heartbeat carries a
+//! request. It records each renewal in the database. Gateways and workers read their new
+//! certificates from there, and nodes are sent theirs. If several workers renew one certificate at
+//! once, its holder keeps the one that expires later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

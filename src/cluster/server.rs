@@ -1,5 +1,8 @@
 //! The lifecycle of a process with a gateway, a worker, or both, from joining the cluster to
 //! leaving it.
+//!
+//! It binds the listeners, joins (`joined`), starts the roles (`crate::roles`) and serves. A
+//! process that may have to wait for its database goes through `waiting` first.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 //! The gateway of a process that has found no database leader since it started.
 //!
 //! Joining the cluster needs writes. This gateway instead takes the cluster's settings, keys and
-//! nodes from the region's standby, and serves the reads whose read mode allows a standby. Its
-//! metadata handle rejects everything else. The ordinary gateway replaces it once there is a
-//! leader.
+//! nodes from the region's PostgreSQL standby, and serves the reads whose read mode allows a
+//! standby. Its metadata handle rejects everything else. The ordinary gateway replaces it once
+//! there is a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,7 @@ pub(super) struct Checks<'a> {
     own_drives: Option<&'a [DriveId]>,
     /// A handle whose queries fail once the standby has restarted.
     standby: Metadata,
+    /// Checks that the drives still belong to the standby's database.
     marker: Marker,
 }
 

@@ -1,8 +1,9 @@
 //! The startup of a gateway, from waiting for the metadata database until it has joined its
 //! cluster.
 //!
-//! The admin listener reports the wait. Unless the region's standby can serve local reads, the S3
-//! port stays closed, so that clients and load balancers go to another gateway.
+//! The admin listener reports the wait. Unless the region's PostgreSQL standby can serve *local
+//! reads*, which are reads that accept slightly stale metadata, the S3 port stays closed, so that
+//! clients and load balancers go to another gateway.
 
 use std::future::pending;
 use std::sync::Arc;

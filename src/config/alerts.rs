@@ -1,4 +1,5 @@
-//! `[alerts]`: the webhook that receives the findings.
+//! `[alerts]`: the webhook that receives the *findings*, the problems that `holdfast admin status`
+//! reports.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! `[peers]`: how the processes of a cluster authenticate to each other.
+//!
+//! A *peer* is a gateway, worker or storage node. It proves its identity with a certificate or with
+//! a shared secret. The folder of a `cluster run` machine has two identities: its node's and its
+//! gateway's.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::listener;
 
-/// `[storage_node]`.
+/// `[storage_node]`. The fields of [`StoreConfig`] are documented there.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct StorageNodeConfig {

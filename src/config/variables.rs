@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// Accepts a path that exists up to its variable, because the folder may hold a store.
+/// Fails if `path` contains a shell variable. A folder that already exists under that literal name
+/// is accepted, because it may hold a store.
 pub(crate) fn check_expanded(path: &Path) -> Result<(), String> {
     // The password in a URL may contain a dollar sign.
     let is_url = path.to_string_lossy().contains("://");
@@ -17,7 +18,7 @@ pub(crate) fn check_expanded(path: &Path) -> Result<(), String> {
             }
             _ => return None,
         };
-        // The file system comes last, because a drive may hang.
+        // Check the file system last, because a drive may hang.
         (!it.exists()).then(|| format!("${name}"))
     });
     match variable {

@@ -1,4 +1,5 @@
-//! MinIO's `--address`, which stands for every address of its host.
+//! MinIO's `--address`. Its host name may resolve to several addresses, and MinIO listens on all of
+//! them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 

@@ -1,4 +1,9 @@
 //! The work that `holdfast server` does in addition to `serve`, once the store is open.
+//!
+//! It imports MinIO's *volume* (the data that a stopped MinIO left in the folders), applies that
+//! volume's settings, and creates a bucket for each new empty folder. A *legacy* store is one that
+//! `serve` or a release up to 0.20 created. It ignores MinIO's newer variables, and each ignored
+//! security setting is reported as a finding in `holdfast admin status`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Derives the layout, the reserve and the segment size of `holdfast server` from its folders.
+//!
+//! The *reserve* is the free space that uploads leave on each drive. A *segment* is a file that
+//! packs many small fragments.
 
 use anyhow::Context;
 use holdfast_minio::Volume;

@@ -1,9 +1,10 @@
 //! Keeps the server settings of MinIO's volume in the metadata, so that they outlast the volume and
 //! any one disk.
 //!
-//! Only the first volume that the store took over supplies them. If MinIO is started after that
-//! volume was released, it creates a new volume with default settings, which would lift every
-//! limit.
+//! A *volume* is the data that MinIO left in the folders, and `import release` deletes its objects
+//! once they are copied. Only the first volume that the store took over supplies the settings. If
+//! MinIO is started after that volume was released, it creates a new volume with default settings,
+//! which would lift every limit.
 
 use std::path::Path;
 

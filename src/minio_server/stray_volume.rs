@@ -1,4 +1,8 @@
-//! Handles the new volume that MinIO creates if it is started on folders that were released.
+//! Handles a MinIO that was started again by mistake, after `import release` had deleted its data
+//! from the folders.
+//!
+//! MinIO then creates a new, empty *volume* (its on-disk store) there. `holdfast server` must not
+//! take that for the volume that it imported.
 
 use anyhow::bail;
 use holdfast_admin_api::findings::{Code, Finding, Severity};

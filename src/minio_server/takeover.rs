@@ -1,5 +1,9 @@
-//! Takes over MinIO's own volume at startup. Before S3 is served, an import is started for each
-//! bucket and the users are created.
+//! Takes over the *volume* (the on-disk store) of a stopped MinIO when `holdfast server` starts.
+//!
+//! Before S3 is served, the users are created and an *import* is started for each bucket: its
+//! objects are served from MinIO's files at once, and copied in the background. An import reads
+//! through a *link*, the record of a source's address and key. If MinIO has run again since an
+//! earlier start, the imports are brought up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

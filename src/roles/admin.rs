@@ -1,4 +1,6 @@
 //! Builds the admin API from the roles of this process.
+//!
+//! This only connects the handlers of `holdfast_admin` with the gateway, the worker and the drives.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! The drives on which a process stores fragments: its own, or those of a cluster's storage nodes.
+//!
+//! The *journal* is the continuous backup of the metadata on those drives. SQLite and PostgreSQL
+//! each have their own kind.
 
 use std::sync::Arc;
 
@@ -23,7 +26,7 @@ pub(crate) enum Drives<'a> {
 
 impl Drives<'_> {
     /// Returns the drives of all regions, for the gateway. Blocks that it reads from another region
-    /// are cached in the spool of its own region.
+    /// are cached on its own region's nodes (the *spool*).
     pub(super) fn of_all_regions(self, cluster: &Cluster) -> Arc<dyn FragmentStore> {
         match self {
             Self::Local(node) => node.fragments(),

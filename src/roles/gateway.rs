@@ -1,4 +1,8 @@
 //! The gateway role: handles S3 requests, and reads and writes their blobs.
+//!
+//! [`Blobs`] is the data path, which erasure-codes object bytes onto the drives. A read that finds
+//! a missing or damaged fragment reports it, and a background task records it as a *debt*: a
+//! pending repair.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

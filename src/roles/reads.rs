@@ -1,5 +1,7 @@
-//! A gateway's report of its running reads, from which sweepers learn which deleted data must be
-//! kept.
+//! A gateway's report of its running reads, which it sends with each heartbeat.
+//!
+//! The workers that delete garbage use it to keep the data of deleted objects that are still being
+//! read. Long reads are listed by version, and all others are covered by one start time.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

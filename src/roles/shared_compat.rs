@@ -1,4 +1,7 @@
-//! Polls the cluster file's `minio_compat` setting, so that no request has to read it.
+//! Polls the `minio_compat` setting that all gateways share, so that no request has to read it.
+//!
+//! `holdfast admin apply` stores it in the metadata. A process that sets `minio_compat` itself
+//! ignores it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,8 @@
 //! The worker role: starts all background workers and holds their status handles.
+//!
+//! The workers are in `holdfast_workers`, and each is documented there. Most run under a lease, in
+//! one process of a region at a time. The *journal* is the continuous backup of the metadata on the
+//! drives, and a *drill* is a trial restore from it.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The metadata commits that `serve` makes when it starts an existing store.
 //!
-//! Nothing is committed before the journal runs. After a crash, a missing drive may have a commit
-//! that the database lacks, and another commit in its place would fork the history. With too few
-//! drives, the journal rejects commits. The server then starts read-only, and commits these changes
-//! as soon as it can.
+//! With SQLite, each commit is first written to a *journal* on several drives. Nothing is committed
+//! before that journal runs. After a crash, a missing drive may have a commit that the database
+//! lacks, and another commit in its place would fork the history. With too few drives, the journal
+//! rejects commits. The server then starts read-only, and commits these changes as soon as it can.
 
 use std::path::PathBuf;
 use std::sync::Arc;

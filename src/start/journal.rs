@@ -1,5 +1,9 @@
-//! Manages the metadata journal on the drives: restores a lost database before anything is served,
-//! and writes the journal from then on.
+//! Manages SQLite's *journal*: the log of all metadata commits that `serve` writes to several
+//! drives.
+//!
+//! At a start, a lost or outdated database is restored from it before anything is served. From then
+//! on every commit is written to it. Each drive keeps its copy in a [`FileStore`], a folder of
+//! small files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

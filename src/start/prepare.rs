@@ -43,8 +43,8 @@ pub(crate) struct Prepared {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// Creates or opens the store: data folder, metadata, drives and root key. A commit to an existing
-/// store belongs in [`Changes`].
+/// Creates or opens the store: data folder, metadata, drives and root key. Any commit to an
+/// existing store must be made in [`Changes`], because the store may be read-only at this point.
 pub(crate) async fn prepare(
     settings: &Settings,
     environment_key: Option<KeyPair>,
@@ -83,9 +83,9 @@ pub(crate) async fn prepare(
         metadata.close().await;
         metadata = open_metadata(&config, fixed.region.clone(), &clock, &database).await?;
     }
-    // Take the lock on the final handle, which is notified if the database goes offline. At most
-    // the cluster's setting was written so far, and the first of several concurrent starts wins
-    // that.
+    // Lock the database only now, because the lock belongs to the handle, which may just have been
+    // replaced. Before this point only the fixed settings were written, and of several concurrent
+    // starts the first one sets them.
     let sole = metadata.serve_alone().await?;
     relocation::admit(&metadata, &data).await?;
     let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;

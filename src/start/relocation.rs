@@ -1,6 +1,10 @@
 //! Moves a stopped store's metadata between its data folder and PostgreSQL, and converts the store
 //! into a cluster.
 //!
+//! This implements `holdfast admin metadata move`. The *journal* is SQLite's log of commits on the
+//! drives. It must be ended when the metadata leaves SQLite, or a later start could restore
+//! outdated metadata from it.
+//!
 //! `DATA/store` records which of the two databases is the store's. It changes atomically, after the
 //! copy is durable and before the old database is touched. After any interruption, exactly one of
 //! the two can be served, and repeating the command resumes the move. Converting to a cluster takes

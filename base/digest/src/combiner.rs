@@ -37,7 +37,7 @@ const MAX_WAITING: usize = (1 << 20) + (64 << 10);
 /// never runs out of data, and the fragments are synced before it finishes.
 const MAX_WAITING_ALONE: usize = 16 << 20;
 
-/// The streams that may be hashed together.
+/// The streams that may be hashed together. A *lane* is the slot of one stream in a run.
 #[derive(Debug)]
 pub(crate) struct Combiner {
     /// Maximum number of streams in a run.

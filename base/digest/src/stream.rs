@@ -1,4 +1,8 @@
-//! The MD5 of one body: splits its pieces into whole blocks, and pads the last block.
+//! The MD5 of one body: splits its pieces into whole 64-byte blocks, and pads the last block.
+//!
+//! The blocks are queued in the process's [`Combiner`], which hashes several bodies at once in SIMD
+//! lanes. Whenever the combiner returns a *run* (a batch of streams to hash), this stream's task
+//! hashes it, including the other streams' blocks.
 
 use std::future::{Future, poll_fn};
 use std::sync::LazyLock;

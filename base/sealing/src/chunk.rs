@@ -1,4 +1,4 @@
-//! Encrypts (seals) and decrypts (opens) one chunk of a blob.
+//! Encrypts (seals) and decrypts (opens) one 64 KiB chunk of a blob with AES-256-GCM.
 //!
 //! The nonce is the chunk's number as 11 big-endian bytes, followed by a byte that is 1 for the
 //! last chunk and 0 for all others. A data key encrypts only one blob, so no nonce is used twice.

@@ -1,6 +1,7 @@
 //! A customer-provided key (SSE-C). It comes with each request and is never stored.
 //!
-//! The store keeps only the data keys that it wraps, and a salted [`KeyVerifier`] with each
+//! Each blob is encrypted with its own random *data key*, which the customer's key *wraps*
+//! (encrypts). The store keeps only the wrapped data keys, and a salted [`KeyVerifier`] with each
 //! version. The verifier detects a wrong key even if the object is empty or only its headers are
 //! requested.
 

@@ -1,4 +1,5 @@
-//! Data keys, which are stored only wrapped (encrypted) by a key that is kept elsewhere.
+//! Data keys. Each is random and encrypts one blob, and is stored only wrapped (encrypted) by a key
+//! that is kept elsewhere.
 //!
 //! Keys are wiped from memory when they are dropped, are never printed, and can't be compared or
 //! cloned by accident.

@@ -1,4 +1,5 @@
-//! The set of master keys. One key wraps (encrypts) new data keys, and every key can unwrap.
+//! The set of master keys. Each blob is encrypted with its own *data key*. One master key *wraps*
+//! (encrypts) new data keys, and every master key can unwrap those that it wrapped.
 //!
 //! On a single server, the newest key wraps. When several processes share the stored data, the
 //! wrapping key must be one that all of them have. It is selected with [`Keyring::wrap_by`].
@@ -178,6 +179,7 @@ struct Ring {
     reserved: Vec<String>,
 }
 
+/// How the wrapping key is chosen.
 enum Wraps {
     Newest,
     /// The key with this id wraps. `None` means that no key does.

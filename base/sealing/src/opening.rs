@@ -1,4 +1,5 @@
-//! Decrypts the chunks of a span, in order, as a stream.
+//! Decrypts (*opens*) a range of an encrypted (*sealed*) blob, as a stream. The blob consists of 64
+//! KiB chunks with a tag each, and a [`Span`] lists the chunks that the range overlaps.
 //!
 //! Each chunk is read completely and its tag is verified before any of its bytes are returned.
 //! Ciphertext that ends early causes an error, never a short read.

@@ -1,4 +1,4 @@
-//! Encrypts a stream of content into a stream of sealed chunks.
+//! Encrypts (*seals*) a stream of content, in chunks of 64 KiB with an authentication tag each.
 //!
 //! Only the current chunk is buffered. The last chunk is emitted only after the content has ended
 //! without an error. Request bodies are validated at their end, so a body that fails validation

@@ -1,6 +1,9 @@
 //! Memory for blocks, from a pool that the process shares.
 //!
 //! A pooled buffer needs no zeroing and no page faults, and begins on a page boundary, as direct I/O requires.
+//!
+//! Blocks of the default length use fixed *slots* in an arena of huge pages. Each slot can cache
+//! the CRC of its content, because a block is checksummed both for its object and for its drive.
 
 mod huge;
 

@@ -1,4 +1,4 @@
-//! How long a group commit waits for more writers.
+//! How long a group commit waits for more writers. A short wait lets more writers share one sync.
 
 use std::time::Duration;
 

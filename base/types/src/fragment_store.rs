@@ -1,5 +1,8 @@
 //! The trait for storing fragments on drives, with local, remote and in-memory implementations.
 //!
+//! A *blob* is the immutable body of one PUT or one part. A *fragment* is its share on one drive:
+//! an erasure-coded shard or a full copy, divided into checksummed *blocks*.
+//!
 //! A store never returns corrupt data. It knows nothing about objects. All implementations pass one
 //! conformance suite (in `storage-node`).
 
@@ -293,7 +296,8 @@ pub trait FragmentStore: Send + Sync + 'static {
         Arc::new(self.drives())
     }
 
-    /// The spool for blobs that are read from the region `source`; `None` for this process's own.
+    /// Returns the spool (this region's shared cache) for blobs that are read from the region
+    /// `source`. Returns `None` if that is this process's own region.
     fn spool_for(&self, _source: &Region) -> Option<Arc<dyn crate::spool::Spool>> {
         None
     }

@@ -1,4 +1,5 @@
-//! Identifiers of blobs, drives and fragments.
+//! Identifiers of blobs, drives and fragments. A *placement* records which drives hold a blob's
+//! fragments in one region, and its *generation* rises when they are re-encoded.
 //!
 //! A fragment is identified by (blob, region, placement generation, index) everywhere: in its file
 //! name, its header, every call and every garbage row. So a late operation on an old fragment can't

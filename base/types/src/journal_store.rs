@@ -1,4 +1,5 @@
-//! The files in which drives keep the journal of a PostgreSQL database.
+//! The files in which drives keep the journal of a PostgreSQL database. The *journal* is a
+//! continuous backup of the metadata, from which a lost database can be rebuilt.
 
 use std::io;
 

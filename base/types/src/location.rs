@@ -1,4 +1,5 @@
-//! The location of a blob's fragments.
+//! The location of a blob's fragments. A *blob* is the body of one PUT or one part, and a
+//! *fragment* is its shard or copy on one drive.
 
 use crate::id::{BlobId, DriveId, FragmentId, FragmentIndex};
 use crate::topology::Placement;

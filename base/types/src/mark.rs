@@ -1,7 +1,11 @@
 //! Marks: counters that both a drive and the database record, to detect that either was rolled
 //! back.
 //!
-//! The rules are in `docs/internals/adr/0014-marks.md`.
+//! A *mark* is an epoch and a counter. The *epoch* identifies one history of the database, and a
+//! restore begins a new one. Every few seconds a process raises each drive's counter, first in the
+//! database and then on the drive. A drive whose counter is ahead of the database proves that the
+//! database was rolled back. One whose counter is below the last that it acknowledged was itself
+//! rolled back. See `docs/internals/adr/0014-marks.md`.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -4,6 +4,12 @@
 //! check whether they should misbehave. `tests/run full` names one mutant in `HOLDFAST_MUTANT` and
 //! expects a test to fail. Release builds compile the check away. In a dev build the binary calls
 //! [`disable`] first, so it can share its libraries with the test programs.
+//!
+//! Terms: the *sweep* deletes garbage, and the *inventory* compares the drives with the metadata. A
+//! *stray* is a fragment that is recorded for deletion. A *condemned* blob id can no longer be
+//! committed. *Marks* and *epochs* are counters that reveal a rollback of a drive or the database.
+//! The *journal* is the continuous backup of the metadata on the drives. A *cut* is the consistent
+//! state of a bucket behind a snapshot. A *link* replicates to another S3 service.
 
 use std::sync::OnceLock;
 
@@ -99,7 +105,8 @@ pub enum Mutant {
     SequenceCursor,
     /// Lifecycle rules act a day early.
     ExpireEarly,
-    /// The journal numbers a new term only from the drives that are visible at startup.
+    /// The journal numbers a new term (a period with one set of journal drives) only from the
+    /// drives that are visible at startup.
     ForgetTerms,
     /// Unreadable journal records are treated as if they had never existed.
     IgnoreUnread,
@@ -107,7 +114,8 @@ pub enum Mutant {
     TrustAnyClock,
     /// A version is served without comparing its row with the row's checksum.
     SkipRowCheck,
-    /// A replaced version leaves a region's backlog without passing its age on, which moves the watermark.
+    /// A replaced version leaves a region's backlog without passing its age on, which advances the
+    /// time up to which the region counts as complete.
     ForgetBacklogAge,
     /// A cut is confirmed without waiting for the writers that may have read an older one.
     CutWithoutWait,

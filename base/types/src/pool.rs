@@ -1,7 +1,8 @@
 //! Drive classes and pools: which drives may take a blob's fragments.
 //!
-//! Every drive has exactly one class, so the pools of a region are disjoint. A placement does not record its pool:
-//! the pool follows from the drives that the placement names.
+//! Every drive has exactly one class, so the pools of a region are disjoint. A *placement* (the
+//! list of the drives that hold a blob's fragments) does not record its pool: the pool follows from
+//! the drives that the placement names.
 
 use std::cmp::Reverse;
 use std::fmt;

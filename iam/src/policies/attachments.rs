@@ -1,4 +1,5 @@
-//! Attachments of managed and built-in policies to users, groups and roles.
+//! The IAM calls that attach managed and built-in policies. A *holder* is the user, group or role
+//! that a policy is attached to.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamRole, IamUser};

@@ -1,4 +1,6 @@
-//! Runs the policy checker with the facts of this store: its region, its providers and its principals.
+//! Runs the policy checker, which warns about parts of a policy that can never match. This module
+//! loads the facts that it needs about the store: the region, the OpenID Connect providers and the
+//! principals that exist.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{

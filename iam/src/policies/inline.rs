@@ -1,4 +1,4 @@
-//! Inline policies of users, groups and roles.
+//! The IAM calls on inline policies. A *holder* is the user, group or role that has the policy.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::PolicyKind;

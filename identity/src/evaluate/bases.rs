@@ -1,7 +1,9 @@
-//! Applies the Denies of a fork's base buckets. A read of the fork is denied if a Deny applies to
-//! the same read of a base.
+//! Applies the Denies of a fork's base buckets. A *fork* is a bucket that starts with the objects
+//! of another bucket, its *base*. A read of the fork is denied if a Deny applies to the same read
+//! of a base, because forking would otherwise bypass that Deny.
 //!
-//! Writes are not restricted, except for those with which a denied reader could bypass the Deny.
+//! Writes are not restricted, except for those that *open* the fork or an object: they make it
+//! readable in a way that escapes the Deny, for example anonymously.
 
 use super::Evaluation;
 use super::search::{Search, Sourced};

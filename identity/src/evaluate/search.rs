@@ -1,4 +1,9 @@
-//! Finds the statement that allows or denies a request.
+//! Searches a list of policies for the statement that allows or denies a request. `evaluate`
+//! combines the results.
+//!
+//! A statement's test has four results (see [`Truth`]). A Deny that can't be evaluated applies, and
+//! such an Allow does not. If a test needs the object's tags, the caller reads the object and
+//! evaluates again.
 
 use crate::arn::IAM_PREFIX;
 use crate::conditions::Context;
@@ -9,11 +14,13 @@ use crate::{AccessPolicy, AccountId, BaseBucket, Conditions, Lookup};
 /// A policy with its name for explanations.
 pub(super) type Sourced<'a> = (&'a str, &'a AccessPolicy);
 
+/// The request that statements are tested against.
 pub(super) struct Search<'a> {
     pub(super) action: &'a str,
     pub(super) resource: &'a str,
     pub(super) extent: Extent,
-    /// For a resource in a fork: the base buckets whose read restrictions apply to it.
+    /// For a resource in a fork (a bucket that inherits another's objects): the base buckets whose
+    /// read restrictions apply to it.
     pub(super) bases: &'a [BaseBucket],
     pub(super) context: Context<'a>,
     /// The provider's account and name, if the sender has a token instead of an identity.

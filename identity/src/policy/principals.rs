@@ -6,7 +6,7 @@ use crate::arn::{IAM_PREFIX, STS_PREFIX};
 use crate::claims::issuer_name;
 use crate::{AccountId, Identity, UserKind};
 
-/// How a statement names the sender of a request.
+/// How a statement names the sender of a request, from least to most directly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Named {
     No,

@@ -12,6 +12,7 @@ pub(crate) enum Truth {
 }
 
 impl Truth {
+    /// Logical OR. An undetermined operand makes the result undetermined, unless another is `Yes`.
     pub(crate) fn any(all: impl IntoIterator<Item = Self>) -> Self {
         let mut result = Self::No;
         for truth in all {
@@ -25,6 +26,7 @@ impl Truth {
         result
     }
 
+    /// Logical AND. An undetermined operand makes the result undetermined, unless another is `No`.
     pub(crate) fn all(all: impl IntoIterator<Item = Self>) -> Self {
         !Self::any(all.into_iter().map(|truth| !truth))
     }

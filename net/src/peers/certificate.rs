@@ -3,6 +3,9 @@
 //! A certificate has exactly one URI among its names, a SPIFFE id: `spiffe://CLUSTER/node/n1`, or
 //! `spiffe://CLUSTER` for the authority itself. So issuers other than `holdfast admin certs` can
 //! create peer certificates too.
+//!
+//! A *peer* is a process of the cluster. A *renewer* is a key with which a worker can extend
+//! certificates that the root authority issued.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,5 +1,9 @@
 //! A process's credentials as loaded from its files: its certificate, the trusted authorities and
 //! the revocation list.
+//!
+//! The certificates of other processes (*peers*) are validated against them. A peer may present a
+//! *renewal*: its original certificate with a later expiry, signed by a worker's *renewer* key. A
+//! renewal is valid only together with that original.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -156,6 +160,7 @@ impl Credentials {
         )
     }
 
+    /// Like [`Self::judge`], but `expiry` decides whether an expired certificate is refused.
     pub(super) fn validate(
         &self,
         certificate: &CertificateDer<'_>,

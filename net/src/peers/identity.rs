@@ -1,4 +1,8 @@
 //! The identity of this process in its cluster.
+//!
+//! It signs or opens connections to other processes (*peers*), and authenticates their requests.
+//! Its *proof* is the configured method: a certificate, a shared secret, or nothing, in which case
+//! only clients on this machine are admitted.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

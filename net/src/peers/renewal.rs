@@ -1,9 +1,9 @@
 //! Renewal of peer certificates without the root's key.
 //!
-//! A renewal is the original certificate with a later expiry, signed by a worker's renewer. It is
-//! presented as a chain of three: the renewal, the renewer and the original. The key never changes,
-//! so a chain is public and can be stored anywhere. The serial number never changes, so a
-//! revocation covers all renewals.
+//! A renewal is the original certificate with a later expiry, signed by a worker's *renewer*: a key
+//! to which the root authority has delegated only this right. It is presented as a chain of three:
+//! the renewal, the renewer and the original. The key never changes, so a chain is public and can
+//! be stored anywhere. The serial number never changes, so a revocation covers all renewals.
 //!
 //! The caller decides which peers are members of the cluster.
 

@@ -1,4 +1,5 @@
-//! Why a request was refused or cut off: the `reason` of its log line and of its metric.
+//! Why the HTTP server refused a request or cut it off: the `reason` of its log line and of its
+//! metric.
 
 /// Why a request was refused or cut off. A service names the reason of its own refusal by putting one into the response's extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

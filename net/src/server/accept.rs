@@ -86,7 +86,7 @@ pub async fn serve<S: HttpService>(
     let connections = TaskTracker::new();
     let start = |(stream, mut peer): (TcpStream, SocketAddr), socket: OwnedSemaphorePermit| {
         peer.set_ip(peer.ip().to_canonical());
-        // Tasks start in any order, so the connection's time begins here.
+        // Take the connection's start time here, because tasks start in any order.
         let (shared, activity) = (Arc::clone(&shared), Arc::new(Activity::new()));
         connections.spawn(async move {
             connection::run(stream, peer, shared, activity).await;
@@ -173,7 +173,8 @@ async fn accept(listeners: &[TcpListener]) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// Asks the kernel, because tokio may not have noticed the connection yet.
+/// Accepts a connection that is already queued. This calls the kernel directly, because tokio may
+/// not have noticed the connection yet.
 fn accept_queued(listener: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
     let (socket, peer) = SockRef::from(listener).accept().ok()?;
     socket.set_nonblocking(true).ok()?;

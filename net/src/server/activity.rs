@@ -44,7 +44,8 @@ pub(crate) struct Activity {
     /// When the first byte of the next request's head arrived.
     head_since: AtomicU64,
     head_bytes: AtomicU64,
-    /// When the first input since the end of the last request arrived. Only known just after a freeze.
+    /// When the first input since the end of the last request arrived. Only known just after the
+    /// process was frozen, as in a paused container.
     pub(super) input_arrived: Mutex<Option<Instant>>,
     /// The rate at which the client reads responses.
     taking: Mutex<Pace>,

@@ -1,4 +1,9 @@
-//! One connection, from accept to close.
+//! Serves one HTTP connection, from accept to close.
+//!
+//! The steps are: the PROXY header, a connection slot, the TLS handshake, and then hyper. For each
+//! request it takes request slots, validates the head and calls the service. A *slot* is one unit
+//! of a limit in [`Limits`]. A connection that gets no slot is still served briefly, so that its
+//! client receives a "slow down" response.
 
 use std::future::Future;
 use std::net::SocketAddr;

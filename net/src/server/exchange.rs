@@ -42,7 +42,8 @@ pub(super) struct Exchange {
 /// The slots that a request holds until its response has been sent.
 #[derive(Debug)]
 pub(super) struct Place {
-    /// Among all requests, and among the writes if it is one. `None` for a request in the reserve.
+    /// Among all requests, and among the writes if it is one. `None` for a request that was
+    /// admitted beyond the limits, from the reserve.
     pub(super) _slots: Option<(RequestSlot, Option<RequestSlot>)>,
     pub(super) admission: Option<Admission>,
 }

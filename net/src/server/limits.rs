@@ -1,4 +1,7 @@
 //! All limits on the resources that a client may use, each with its reason.
+//!
+//! Most limits scale with the process's memory and open files. A connection or request takes one
+//! *slot* of its limit for as long as it lasts.
 
 pub(crate) mod counts;
 pub(crate) mod pressure;

@@ -56,7 +56,8 @@ impl Socket {
         Ok((self.stream.peek(&mut byte).await? > 0).then_some(byte[0]))
     }
 
-    /// Asks the kernel, because tokio may not have noticed the input yet.
+    /// Returns whether unread input is waiting. This queries the kernel, because tokio may not have
+    /// noticed the input yet.
     pub(super) fn has_waiting_input(&self) -> bool {
         let peeked = SockRef::from(&*self.stream).peek(&mut [MaybeUninit::uninit()]);
         peeked.is_ok_and(|bytes| bytes > 0)
@@ -92,7 +93,8 @@ impl Socket {
         SockRef::from(&*self.stream).set_tcp_notsent_lowat(1)?;
         loop {
             ready!(self.stream.poll_write_ready(cx))?;
-            // tokio's readiness may be from before that.
+            // tokio may have cached the readiness from before the option was set, so poll the
+            // socket itself.
             let checked = self.stream.try_io(Interest::WRITABLE, || {
                 let mut sockets = [PollFd::new(&*self.stream, PollFlags::OUT)];
                 match retry_on_intr(|| poll(&mut sockets, Some(&Timespec::default())))? {

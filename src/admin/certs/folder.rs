@@ -13,9 +13,10 @@
 //! machine-m1/              the files of the node m1 and the gateway m1, for `holdfast cluster run`
 //! ```
 //!
-//! A cluster has an authority, a secret, or both. Every file is written atomically, and an
-//! interrupted command can be repeated. A process that reads its folder during a change at worst
-//! finds a certificate without its key, and retries.
+//! A *holder* is a node, gateway or worker that has a subfolder here. A *renewer* is a signing key
+//! with which a worker renews the certificates of others. A cluster has an authority, a secret, or
+//! both. Every file is written atomically, and an interrupted command can be repeated. A process
+//! that reads its folder during a change at worst finds a certificate without its key, and retries.
 
 mod delegation;
 mod lost;
@@ -37,7 +38,7 @@ use super::holder::{Holder, MACHINE};
 /// A folder initialized by `certs init` or `certs secret`.
 pub(crate) struct CertsFolder(PathBuf);
 
-/// Whether a command had to do anything.
+/// Whether a command created its file, or found it already there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Done {
     Made,
@@ -78,6 +79,7 @@ impl CertsFolder {
         Ok(made)
     }
 
+    /// Writes the private file `name` with the text from `make`, unless it exists.
     fn begin(
         &self,
         name: &str,

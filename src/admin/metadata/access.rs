@@ -1,4 +1,8 @@
-//! Finds the revocations that a restore keeps, and reports them.
+//! Finds the revocations that `metadata restore` keeps, and reports them.
+//!
+//! A backup may contain keys and rights that were revoked after it was taken. The restore therefore
+//! compares it with a newer state of the metadata, if it finds one, and keeps that state's
+//! restrictions.
 
 use std::convert::Infallible;
 use std::fs::File;

@@ -1,4 +1,8 @@
 //! `metadata recover-backup`: chooses between the journal of PostgreSQL and the backups in buckets.
+//!
+//! Both are read from the drives, without a database. The *journal* is the continuous backup of
+//! PostgreSQL's rows, and a *survey* is the list of its files on all drives. A *restore point* is
+//! the journal's last state before the database lost rows.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

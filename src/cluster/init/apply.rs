@@ -1,9 +1,12 @@
 //! `holdfast cluster apply`: updates the machines to the state of the folder and to this command's
 //! release.
 //!
-//! It first examines all machines, and changes none if one is unreachable or has a newer plan. It
-//! then updates one machine at a time. Each step is derived from the machines and the folder, so
-//! after any failure the same command resumes. `install.sh` does the work on each machine.
+//! The *folder* is the output of `cluster init`: the cluster's plan, its keys, and the files of
+//! each machine. The *cluster file* is the list of nodes, regions and policies for `holdfast admin
+//! apply`. This command first examines all machines, and changes none if one is unreachable or has
+//! a newer plan. It then updates one machine at a time. Each step is derived from the machines and
+//! the folder, so after any failure the same command resumes. `install.sh` does the work on each
+//! machine.
 
 mod database_secrets;
 mod may_stop;

@@ -1,5 +1,8 @@
-//! The command `holdfast-database` and the monitor of each database machine. Their programs are in
-//! `packaging/database`, and come with the package.
+//! The files and settings that `cluster init` writes for the failover of PostgreSQL: etcd's timing
+//! and members, the command `holdfast-database`, and the monitor of each database machine.
+//!
+//! The programs of the command and the monitor are in `packaging/database`, and come with the
+//! package.
 
 use super::folder::Files;
 use super::machine::Machine;

@@ -1,4 +1,8 @@
-//! Writes the folder of each machine. Below it, a file has the path that `install.sh` gives it on the machine.
+//! Writes the folder of each machine for `cluster init`: its configuration, certificates and
+//! install scripts.
+//!
+//! Below that folder, a file has the path that `install.sh` gives it on the machine. The *cluster
+//! file* lists the nodes, regions and policies for `holdfast admin apply`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,7 @@
 //! A machine of the cluster, and its notation on the command line: `NAME=IP[,OPTION]...`.
+//!
+//! A *witness* is a machine at a third site that runs only the database. It keeps etcd's majority
+//! when one of two regions fails.
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The peer certificates of planned machines.
+//! Maintains the peer certificates in the folder of `cluster init`. The cluster's processes use
+//! them to authenticate to each other.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,7 @@
-//! The plan of a cluster: what earlier runs saved in `plan.toml`, with the changes of this run.
+//! The plan of a cluster: its machines, drives, regions and layouts.
+//!
+//! Each run of `cluster init` reads `plan.toml`, applies its arguments, validates the result and
+//! saves it. A *witness* is a machine at a third site that runs only the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

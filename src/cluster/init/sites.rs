@@ -1,4 +1,8 @@
-//! The part of the report about several sites, and about database servers that join or leave.
+//! The part of `cluster init`'s report about several sites, and about database servers that join or
+//! leave.
+//!
+//! A *site* is a region, or the location of the witness: a machine that runs only the database. A
+//! *takeover* is a failover that the operator must order.
 
 use super::machine::{Machine, WITNESS};
 use super::plan::Plan;

@@ -1,6 +1,7 @@
 //! Finds the drives of `serve` that restored metadata does not know, because they were added after its backup.
 //!
-//! They are opened with the others, because the journal may need them for its quorum.
+//! They are opened with the others, because the metadata's journal may need them for its quorum.
+//! *Adopting* them records them in the metadata.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

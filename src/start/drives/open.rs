@@ -1,4 +1,7 @@
 //! Opens the drives of `serve`, and starts the metadata's journal on them.
+//!
+//! With SQLite, the *journal* is a log of all commits on the drives, from which a lost database is
+//! rebuilt. With PostgreSQL, any such journal from before is marked as ended.
 
 use std::sync::Arc;
 

@@ -1,10 +1,11 @@
 //! The machine's wall clock and monotonic clock, and whether the system reports the wall clock as
 //! synchronised.
 //!
-//! The kernel knows the synchronisation state (`adjtimex`), but no safe call for it is available
-//! here. Two indirect sources are used instead: systemd-timesyncd touches a file at each
-//! synchronisation, and `timedatectl` reports the kernel's state for any time service. If neither
-//! exists, as in most containers, the clock counts as not synchronised.
+//! Workers use this to decide whether the clock can be trusted for deleting expired data. The
+//! kernel knows the synchronisation state (`adjtimex`), but no safe call for it is available here.
+//! Two indirect sources are used instead: systemd-timesyncd touches a file at each synchronisation,
+//! and `timedatectl` reports the kernel's state for any time service. If neither exists, as in most
+//! containers, the clock counts as not synchronised.
 
 use std::fs;
 use std::process::{Command, Stdio};

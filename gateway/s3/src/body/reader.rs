@@ -1,4 +1,7 @@
 //! Combines a body's input, decoder and digests into one stream.
+//!
+//! Bytes are yielded before their signature and checksums are verified. The last piece is withheld
+//! until they are, so a consumer never receives a complete body that is invalid.
 
 use std::pin::Pin;
 

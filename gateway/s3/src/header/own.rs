@@ -20,7 +20,8 @@ pub const SESSION: HeaderName = HeaderName::from_static("x-holdfast-session");
 /// The maximum staleness of a read, in milliseconds.
 pub const STALENESS: HeaderName = HeaderName::from_static("x-holdfast-staleness-ms");
 
-/// The consistency that a request asks of its read.
+/// The consistency that a request asks of its read. A session token makes the read see at least the
+/// client's own earlier writes.
 pub struct ReadHeaders {
     /// From [`READ`].
     pub mode: Option<ReadMode>,

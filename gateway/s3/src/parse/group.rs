@@ -1,5 +1,5 @@
-//! Parses requests for atomic groups. The group's id is the value of the query parameter that
-//! selects the operation.
+//! Parses requests for atomic groups, an extension of S3 whose writes become visible together. The
+//! group's id is the value of the query parameter that selects the operation.
 
 use super::{FromRequest, Request};
 use crate::error::S3Error;

@@ -1,5 +1,5 @@
-//! Parses requests for pins. The pin's name is the value of the query parameter that selects the
-//! operation.
+//! Parses requests for pins, an extension of S3 that keeps the objects of a prefix cached in a
+//! region. The pin's name is the value of the query parameter that selects the operation.
 
 use super::{FromRequest, Request};
 use crate::encode::fits_xml;

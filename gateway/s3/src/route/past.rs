@@ -1,8 +1,9 @@
 //! The operations that can run on a past state of a bucket.
 //!
-//! A request selects that state by an alias or by `x-holdfast-as-of`. Most operations use only the
-//! name of the real bucket and would act on its current state, so every operation that is not
-//! listed here is refused.
+//! That state is a snapshot or a point in time. A request selects it by an alias of the bucket's
+//! name (such as `films--v1-s3alias`) or by `x-holdfast-as-of`. Most operations use only the name
+//! of the real bucket and would act on its current state, so every operation that is not listed
+//! here is refused.
 
 use holdfast_model::history::point::Point;
 use http::HeaderMap;

@@ -1,4 +1,5 @@
-//! The document of an atomic group.
+//! The XML response about an atomic group, an extension of S3. The writes of a group become visible
+//! together when it is committed.
 
 use super::writer::XmlWriter;
 use crate::name::VersionId;

@@ -1,4 +1,5 @@
-//! The documents of pins.
+//! The XML responses about pins, an extension of S3. A pin keeps the objects of a prefix cached in
+//! a region.
 
 use holdfast_model::timestamp::Timestamp;
 

@@ -3,8 +3,9 @@
 //!
 //! All regions share one namespace, so deletes and metadata changes are visible everywhere. A rule
 //! for a region is therefore refused if it disables `DeleteMarkerReplication`, and its
-//! `ReplicaModifications` is ignored. `Role`, `Account` and `Metrics` are stored but have no
-//! effect.
+//! `ReplicaModifications` is ignored. A rule can also name another bucket, here or at a *link* (a
+//! registered external S3 service). The rules for one such bucket form a *route*. `Role`, `Account`
+//! and `Metrics` are stored but have no effect.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

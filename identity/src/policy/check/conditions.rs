@@ -1,5 +1,6 @@
-//! Finds conditions and variables whose key or value occurs in no request that their statement
-//! applies to.
+//! The part of the policy checker that warns about conditions and variables whose key or value
+//! occurs in no request that their statement applies to. Such a Deny protects nothing, and such an
+//! Allow grants nothing.
 
 use ipnet::IpNet;
 

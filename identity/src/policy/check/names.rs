@@ -1,4 +1,8 @@
-//! The names of actions and condition keys in Holdfast and on AWS.
+//! The names of actions and condition keys in Holdfast and on AWS, read from embedded lists. The
+//! policy checker uses them to find unknown names and to suggest the nearest spelling.
+//!
+//! *Used* actions are those that some request to Holdfast needs. *Unused* actions exist only on
+//! AWS.
 
 use std::sync::LazyLock;
 

@@ -1,5 +1,8 @@
-//! Finds resource patterns that match no possible ARN, and actions that apply to none of their
-//! statement's resources.
+//! The part of the policy checker that warns about resource patterns that match no possible ARN,
+//! and about actions that apply to none of their statement's resources.
+//!
+//! A *form* is a kind of resource, such as a bucket, an object or a KMS key. It is represented by
+//! the example ARN that a warning suggests.
 
 use super::{Checker, Impact, matched, names};
 use crate::arn;
@@ -54,6 +57,7 @@ impl Checker<'_> {
         }
     }
 
+    /// Returns why the pattern can't match the intended resources, with a correction.
     fn mistake_in(&self, resource: &Pattern) -> Option<String> {
         let text = resource.text();
         if text.ends_with(char::is_whitespace) {
@@ -102,6 +106,7 @@ impl Checker<'_> {
         }
     }
 
+    /// Warns about each action whose form of resource the statement does not list.
     fn check_fit(&mut self) {
         let mut forms: Vec<_> = self
             .statement

@@ -3,8 +3,9 @@
 //! Requests that find no idle connection queue, and the oldest gets the next one that is returned or opened. If each waited
 //! for its own handshake, later requests would overtake it on returned connections, and a download would stall behind it.
 //!
-//! A handshake takes two round trips, and a transfer from a distant server multiplies its requests every few round trips.
-//! So *spares* can be opened before a request needs them.
+//! A handshake takes two round trips, and a transfer from a distant server multiplies its requests
+//! every few round trips. So spare connections are opened before a request needs them: a few to
+//! start with, and more while a transfer grows.
 
 use std::collections::VecDeque;
 use std::io;
@@ -204,8 +205,8 @@ const MAX_IDLE: usize = 512;
 const KEPT: usize = 2;
 /// The window of reads from a distant server grows by up to this factor in a round trip.
 const GROWTH: usize = 8;
-/// A pool with this many connections opens no spares. Its requests grow longer instead of more
-/// numerous.
+/// A pool with this many connections opens no spare ones, because a transfer then grows by larger
+/// reads and not by more reads.
 const MAX_GROWN: usize = 64;
 /// The spares that all pools of a process may have for growth, whatever the number of servers.
 static GROWTH_PERMITS: Semaphore = Semaphore::const_new(192);

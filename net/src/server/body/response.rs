@@ -1,4 +1,8 @@
-//! A response body that tracks the end of its request.
+//! A response body that counts its bytes, and ends its request's [`Exchange`] when it is dropped.
+//!
+//! It also keeps a slow client from holding much memory. On HTTP/1 it asks the service for more
+//! only when the socket has caught up. On HTTP/2 it hands out small pieces, so that a stalled
+//! stream is noticed.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A few requests beyond the listener's limits, for callers that have little in progress.
+//! The *reserve*: a few requests beyond the listener's limits, for callers (access keys) that have
+//! few requests in progress.
 //!
 //! The limits count by address, because a request's key is known only after its authentication. So
 //! one busy key could shut out the other keys at its address, and from several addresses all keys
@@ -54,7 +55,8 @@ struct State {
 }
 
 impl Admission {
-    /// Counts the request for its caller. All requests of one caller pass clones of one `counter`.
+    /// Counts the request for its caller. All requests of one caller pass clones of one `counter`,
+    /// whose reference count is thus the number of that caller's requests in progress.
     ///
     /// # Errors
     /// The limit that the request exceeds, if its caller has more than a few requests in progress.

@@ -1,4 +1,7 @@
 //! The keys that sign inside a cluster in place of the root: renewers and the intermediate authority.
+//!
+//! A *renewer* lets a worker renew the certificates of other processes, so that the root's key can
+//! stay offline. The intermediate authority issues the certificates of the Helm chart.
 
 use std::path::PathBuf;
 

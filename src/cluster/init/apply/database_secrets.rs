@@ -1,4 +1,7 @@
 //! `--replace-database-secrets`: takes the machines through the stages of a [`Replacement`].
+//!
+//! This is the last step of `cluster apply`. For each stage it changes the roles on the database's
+//! leader, rewrites the cluster's folder, and installs it on all machines.
 
 use anyhow::{bail, ensure};
 

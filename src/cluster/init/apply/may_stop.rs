@@ -1,5 +1,8 @@
 //! Checks with the cluster whether a machine may restart its storage node and its etcd member, or
 //! be removed with its drives.
+//!
+//! `cluster apply` calls this before it changes a machine. An *obstacle* is a reason to wait, such
+//! as objects that would become unreadable.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

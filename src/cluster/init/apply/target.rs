@@ -1,5 +1,5 @@
-//! One machine in a run of `cluster apply`: its installed state, the changes that it needs, and the
-//! steps that make them.
+//! One machine (a *target*) in a run of `cluster apply`: its installed state, the changes that it
+//! needs, and the steps that make them.
 
 use std::cmp::Ordering;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! Snapshots and the change feed, extensions of S3.
+//! Inputs and outputs of two extensions of S3. A *snapshot* is a read-only state of a bucket at one
+//! moment. The *change feed* lists a bucket's changes in order, from a cursor.
 
 use holdfast_model::history::feed::{FeedCursor, FeedPage};
 use holdfast_model::history::point::SnapshotName;
