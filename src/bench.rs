@@ -33,18 +33,18 @@ pub(crate) use self::args::BenchArgs;
 use self::args::{Mix, Workload};
 use self::connection::{Addressing, Call, Connection, Endpoint, Failure, PayloadSigning};
 use self::content::Pattern;
-use self::load::{Counters, Load, Outcome, Until};
+use self::load::{Counters, Load, Outcome, StopCondition};
 use self::objects::{Chooser, Objects};
 use self::report::{Report, Run};
-use self::server_process::Watch;
+use self::server_process::UsageMeter;
 use crate::admin::key_from_data;
 use crate::block_on;
 use crate::start::{ACCESS_KEY, SECRET_KEY, process};
 
 /// Runs one benchmark. Fails if any operation failed.
 pub(crate) fn run(args: BenchArgs) -> anyhow::Result<()> {
-    if let Err(wrong) = args.check() {
-        bail!(wrong);
+    if let Err(reason) = args.check() {
+        bail!(reason);
     }
     process::raise_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -80,7 +80,7 @@ async fn bench(args: BenchArgs) -> anyhow::Result<()> {
         pattern: Pattern::new(),
         args,
     };
-    bench.whole_run().await
+    bench.run_all_phases().await
 }
 
 struct Bench {
@@ -90,21 +90,21 @@ struct Bench {
 }
 
 impl Bench {
-    async fn whole_run(&self) -> anyhow::Result<()> {
-        let mut made_bucket = false;
+    async fn run_all_phases(&self) -> anyhow::Result<()> {
+        let mut created_bucket = false;
         if self.args.prepare {
-            made_bucket = self.make_bucket().await?;
-            self.make_objects().await?;
+            created_bucket = self.ensure_bucket().await?;
+            self.prepare_objects().await?;
         }
-        let watch = Watch::begin(&self.args.server_pid)?;
+        let meter = UsageMeter::begin(&self.args.server_pid)?;
         let cpu_before = own_cpu_seconds();
         let outcome = self.workload().await?;
         let client_cpu_seconds = own_cpu_seconds() - cpu_before;
-        let server = watch.map(|watch| watch.end()).transpose()?;
+        let server = meter.map(|meter| meter.end()).transpose()?;
         if self.args.cleanup {
-            self.clean_up(outcome.used, made_bucket).await?;
+            self.clean_up(outcome.used, created_bucket).await?;
         }
-        let report = Report::new(self.described(), &outcome, client_cpu_seconds, server);
+        let report = Report::new(self.parameters(), &outcome, client_cpu_seconds, server);
         out(&if self.args.json {
             report.json()?
         } else {
@@ -124,7 +124,7 @@ impl Bench {
             Workload::Delete => Some(args.count.unwrap_or(args.objects).min(args.objects)),
             _ => args.count,
         };
-        let until = Until {
+        let until = StopCondition {
             count,
             duration: args.duration(),
         };
@@ -149,34 +149,35 @@ impl Bench {
     }
 
     /// Uploads the objects that the workload reads or deletes.
-    async fn make_objects(&self) -> anyhow::Result<()> {
+    async fn prepare_objects(&self) -> anyhow::Result<()> {
         if matches!(self.args.workload, Workload::Put | Workload::Multipart) {
             return Ok(());
         }
         let outcome = self
-            .each(Workload::Put, self.args.objects, "prepare")
+            .run_on_each(Workload::Put, self.args.objects, "prepare")
             .await?;
         none_failed(&outcome).context("can't prepare the objects")
     }
 
-    async fn clean_up(&self, used: u64, made_bucket: bool) -> anyhow::Result<()> {
-        let outcome = self.each(Workload::Delete, used, "clean up").await?;
+    async fn clean_up(&self, used: u64, created_bucket: bool) -> anyhow::Result<()> {
+        let outcome = self.run_on_each(Workload::Delete, used, "clean up").await?;
         none_failed(&outcome).context("can't clean up")?;
-        if made_bucket {
-            let deleted = self.ask(Call::new(Method::DELETE, None), StatusCode::NO_CONTENT);
+        if created_bucket {
+            let deleted =
+                self.bucket_request(Call::new(Method::DELETE, None), StatusCode::NO_CONTENT);
             deleted.await.context("can't delete the bucket")?;
         }
         Ok(())
     }
 
     /// Runs one operation on each of the first `count` objects.
-    async fn each(
+    async fn run_on_each(
         &self,
         workload: Workload,
         count: u64,
         name: &'static str,
     ) -> anyhow::Result<Outcome> {
-        let until = Until {
+        let until = StopCondition {
             count: Some(count),
             duration: None,
         };
@@ -184,7 +185,7 @@ impl Bench {
         self.load(chooser, until).run(name, self.args.json).await
     }
 
-    fn load(&self, chooser: Chooser, until: Until) -> Load {
+    fn load(&self, chooser: Chooser, until: StopCondition) -> Load {
         let args = &self.args;
         Load {
             endpoint: Arc::clone(&self.endpoint),
@@ -204,20 +205,20 @@ impl Bench {
     }
 
     /// Sends one request for the bucket itself.
-    async fn ask(&self, call: Call<'_>, expected: StatusCode) -> Result<(), Failure> {
+    async fn bucket_request(&self, call: Call<'_>, expected: StatusCode) -> Result<(), Failure> {
         let mut connection = Connection::new(Arc::clone(&self.endpoint), None);
         match timeout(BUCKET_DEADLINE, connection.send(call, expected)).await {
-            Ok(answer) => answer.map(drop),
-            Err(_) => Err(Failure::NoAnswer(
+            Ok(response) => response.map(drop),
+            Err(_) => Err(Failure::NoResponse(
                 "no response before the deadline".to_owned(),
             )),
         }
     }
 
     /// Creates the bucket unless it exists. Returns whether it was created.
-    async fn make_bucket(&self) -> anyhow::Result<bool> {
+    async fn ensure_bucket(&self) -> anyhow::Result<bool> {
         match self
-            .ask(Call::new(Method::HEAD, None), StatusCode::OK)
+            .bucket_request(Call::new(Method::HEAD, None), StatusCode::OK)
             .await
         {
             Ok(()) => return Ok(false),
@@ -233,12 +234,12 @@ impl Bench {
                 self.args.region
             ));
         }
-        let made = self.ask(call, StatusCode::OK).await;
-        made.context("can't create the bucket")?;
+        let created = self.bucket_request(call, StatusCode::OK).await;
+        created.context("can't create the bucket")?;
         Ok(true)
     }
 
-    fn described(&self) -> Run {
+    fn parameters(&self) -> Run {
         let args = &self.args;
         let workload = args.workload.to_possible_value();
         Run {

@@ -14,7 +14,7 @@ use holdfast_admin_cli::out;
 use holdfast_metadata::DatabaseServer;
 
 use crate::config::{Config, Role, settings_in};
-use crate::start::{Asked, check_plan};
+use crate::start::{RequestedSettings, check_plan};
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckConfigArgs {
@@ -119,14 +119,14 @@ fn check_role(config: &Config, role: Role) -> anyhow::Result<()> {
         node.require_drives()?;
     }
     if role == Role::Serve {
-        let asked = Asked {
+        let requested = RequestedSettings {
             layout: config.cluster.layout,
             drives: config.cluster.drives,
             folders: node.drives.clone(),
             shared_disk: node.shared_disk,
-            ..Asked::default()
+            ..RequestedSettings::default()
         };
-        check_plan(&config.cluster.data, &asked)?;
+        check_plan(&config.cluster.data, &requested)?;
     }
     if role == Role::Cluster {
         node.region_with(config.cluster.region.as_ref())?;
@@ -214,7 +214,7 @@ mod tests {
     fn certificates_are_checked_as_the_role_would_load_them() {
         let folder = tempfile::tempdir().unwrap();
         let certs = CertsFolder::new(folder.path().join("certs"));
-        certs.make_authority().unwrap();
+        certs.create_authority().unwrap();
         let (drive, own) = (folder.path(), certs.add_machine("m1").unwrap());
         let errors = |node: &str, role| {
             let text = format!(

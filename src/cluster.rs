@@ -63,7 +63,7 @@ pub(crate) fn command(command: ClusterCommand) -> anyhow::Result<()> {
                 s3: args.gateway.s3,
                 ..args.gateway.role.into()
             };
-            machine::run(Settings::of(Role::Cluster, args)?).await
+            machine::run(Settings::for_role(Role::Cluster, args)?).await
         }),
     }
 }
@@ -75,7 +75,7 @@ pub(crate) fn gateway(args: GatewayArgs) -> anyhow::Result<()> {
             s3: args.s3,
             ..args.role.into()
         };
-        server::run(Role::Gateway, Settings::of(Role::Gateway, args)?).await
+        server::run(Role::Gateway, Settings::for_role(Role::Gateway, args)?).await
     })
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn gateway(args: GatewayArgs) -> anyhow::Result<()> {
 pub(crate) fn worker(args: RoleArgs) -> anyhow::Result<()> {
     run(async {
         Role::Worker.warn_of_flag("--listen", "HOLDFAST_LISTEN", args.listen.is_some());
-        server::run(Role::Worker, Settings::of(Role::Worker, args.into())?).await
+        server::run(Role::Worker, Settings::for_role(Role::Worker, args.into())?).await
     })
 }
 

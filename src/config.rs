@@ -275,7 +275,7 @@ impl Config {
             .worker
             .warnings()
             .into_iter()
-            .map(|(field, reason)| found(text, ["worker", field], reason))
+            .map(|(field, reason)| invalid_setting(text, ["worker", field], reason))
             .collect();
         Ok((config, warnings))
     }
@@ -285,55 +285,64 @@ impl Config {
             && let Err(reason) =
                 check_drives(drives, self.cluster.layout.unwrap_or(layout_for(drives)))
         {
-            return Err(found(text, ["cluster", "drives"], reason));
+            return Err(invalid_setting(text, ["cluster", "drives"], reason));
         }
         crate::start::buckets::names(&[], &self.cluster.buckets)
-            .map_err(|error| found(text, ["cluster", "buckets"], error.to_string()))?;
+            .map_err(|error| invalid_setting(text, ["cluster", "buckets"], error.to_string()))?;
         for domain in &self.gateway.domains {
-            check_domain(domain).map_err(|reason| found(text, ["gateway", "domains"], reason))?;
+            check_domain(domain)
+                .map_err(|reason| invalid_setting(text, ["gateway", "domains"], reason))?;
         }
         let websites = &self.gateway.website_domains;
         let each = websites.iter().try_for_each(|domain| check_domain(domain));
         each.and_then(|()| check_distinct(&self.gateway.domains, websites))
-            .map_err(|reason| found(text, ["gateway", "website_domains"], reason))?;
+            .map_err(|reason| invalid_setting(text, ["gateway", "website_domains"], reason))?;
         public_url(&self.gateway.public_url)
-            .map_err(|reason| found(text, ["gateway", "public_url"], reason))?;
+            .map_err(|reason| invalid_setting(text, ["gateway", "public_url"], reason))?;
         public_url(&self.gateway.probe_url)
-            .map_err(|reason| found(text, ["gateway", "probe_url"], reason))?;
+            .map_err(|reason| invalid_setting(text, ["gateway", "probe_url"], reason))?;
         self.tls
             .files()
-            .map_err(|(field, reason)| found(text, ["tls", field], reason))?;
+            .map_err(|(field, reason)| invalid_setting(text, ["tls", field], reason))?;
         self.alerts
             .check()
-            .map_err(|(field, reason)| found(text, ["alerts", field], reason))?;
+            .map_err(|(field, reason)| invalid_setting(text, ["alerts", field], reason))?;
         self.audit
             .destination()
-            .map_err(|(field, reason)| found(text, ["audit", field], reason))?;
+            .map_err(|(field, reason)| invalid_setting(text, ["audit", field], reason))?;
         self.kms
             .check()
-            .map_err(|(field, reason)| found(text, ["kms", field], reason))?;
+            .map_err(|(field, reason)| invalid_setting(text, ["kms", field], reason))?;
         self.outbound
             .parse()
-            .map_err(|(field, reason)| found(text, ["outbound", field], reason))?;
+            .map_err(|(field, reason)| invalid_setting(text, ["outbound", field], reason))?;
         proxies(self.gateway.client_address, &self.gateway.trusted_proxies)
-            .map_err(|(field, reason)| found(text, ["gateway", field], reason))?;
+            .map_err(|(field, reason)| invalid_setting(text, ["gateway", field], reason))?;
         if let Some(budget) = self.gateway.memory_budget_bytes
             && budget < MIN_MEMORY_BUDGET_BYTES
         {
             let reason = format!("{budget} bytes is below the minimum of 16MiB");
-            return Err(found(text, ["gateway", "memory_budget_bytes"], reason));
+            return Err(invalid_setting(
+                text,
+                ["gateway", "memory_budget_bytes"],
+                reason,
+            ));
         }
         let idle = self.gateway.idle_timeout_seconds;
         if !IDLE_TIMEOUT_SECONDS.contains(&idle) {
             let (min, max) = (IDLE_TIMEOUT_SECONDS.start(), IDLE_TIMEOUT_SECONDS.end());
             let reason = format!("{idle} is not between {min} and {max} seconds");
-            return Err(found(text, ["gateway", "idle_timeout_seconds"], reason));
+            return Err(invalid_setting(
+                text,
+                ["gateway", "idle_timeout_seconds"],
+                reason,
+            ));
         }
         let (min, max) = StoreConfig::SCRUB_PERIOD_SECONDS;
         let period = self.storage_node.scrub_period_seconds;
         if !(min..=max).contains(&period) {
             let reason = format!("{period} is not between {min} and {max} seconds");
-            return Err(found(
+            return Err(invalid_setting(
                 text,
                 ["storage_node", "scrub_period_seconds"],
                 reason,
@@ -343,7 +352,11 @@ impl Config {
         let packed = self.storage_node.packed_bytes.unwrap_or(min);
         if !(min..=max).contains(&packed) {
             let reason = format!("{packed} is not between {min} and {max} bytes");
-            return Err(found(text, ["storage_node", "packed_bytes"], reason));
+            return Err(invalid_setting(
+                text,
+                ["storage_node", "packed_bytes"],
+                reason,
+            ));
         }
         for (section, field, name) in [
             ("storage_node", "node", Some(&self.storage_node.node)),
@@ -351,16 +364,16 @@ impl Config {
             ("cluster", "zone", self.cluster.zone.as_ref()),
         ] {
             let checked = name.map_or(Ok(()), |name| check_name(name));
-            checked.map_err(|reason| found(text, [section, field], reason))?;
+            checked.map_err(|reason| invalid_setting(text, [section, field], reason))?;
         }
         let admin = self.admin.listen.unwrap_or(ADMIN_LISTEN);
         if self.gateway.listen == admin && admin.port() != 0 {
             let reason = format!("{admin} is also gateway.listen: choose another port");
-            return Err(found(text, ["admin", "listen"], reason));
+            return Err(invalid_setting(text, ["admin", "listen"], reason));
         }
         self.worker
             .check()
-            .map_err(|error| found(text, ["worker", error.field], error.reason))
+            .map_err(|error| invalid_setting(text, ["worker", error.field], error.reason))
     }
 }
 
@@ -473,7 +486,7 @@ fn data<'de, D: Deserializer<'de>>(deserializer: D) -> Result<PathBuf, D::Error>
 }
 
 /// Returns the path of a setting with `~` expanded, or `None` if it is empty.
-pub(crate) fn given(path: &Path) -> Option<PathBuf> {
+pub(crate) fn path_if_set(path: &Path) -> Option<PathBuf> {
     (!path.as_os_str().is_empty()).then(|| with_home(path.to_owned()))
 }
 
@@ -504,7 +517,7 @@ fn layout<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Layout>, 
 
 /// Returns the error for an invalid value, with its position in the file. A default value has no
 /// position.
-fn found(text: &str, path: [&str; 2], reason: String) -> Invalid {
+fn invalid_setting(text: &str, path: [&str; 2], reason: String) -> Invalid {
     Invalid {
         at: span_of(text, path).map(|span| position(text, span.start)),
         reason: format!("{}.{}: {reason}", path[0], path[1]),

@@ -68,8 +68,8 @@ fn is_shown(event: &tracing::Metadata<'_>) -> bool {
 }
 
 /// Parses the log filter. The default is `info`, except for one noisy library.
-fn filter(asked: Option<&str>) -> anyhow::Result<EnvFilter> {
-    let text = asked
+fn filter(configured: Option<&str>) -> anyhow::Result<EnvFilter> {
+    let text = configured
         .map(str::trim)
         .filter(|text| !text.is_empty())
         .unwrap_or(DEFAULT_FILTER);
@@ -113,14 +113,17 @@ mod tests {
         );
         assert!(filter(Some("holdfast_gateway=debug,warn")).is_ok());
         assert!(filter(Some("holdfast=loud")).is_err());
-        for (asked, added) in [
+        for (configured, added) in [
             (
                 "warn, holdfast_gateway=info",
                 ",holdfast_net=info,holdfast_admin=info,holdfast_iam=info",
             ),
             ("holdfast_gateway::pipeline=debug", ""),
         ] {
-            assert_eq!(with_gateway_crates(asked), format!("{asked}{added}"));
+            assert_eq!(
+                with_gateway_crates(configured),
+                format!("{configured}{added}")
+            );
         }
         assert!(filter(Some("WARN")).is_ok() && filter(Some("holdfast_gateway")).is_ok());
         let refused = filter(Some("debgu")).unwrap_err().to_string();

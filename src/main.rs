@@ -32,18 +32,18 @@ fn main() -> ExitCode {
     }
     // `limit_arenas` may restart the process. It must run before the arguments are parsed, or their
     // warnings would be printed twice.
-    let words = Vec::from_iter(std::env::args_os().skip(1).take(2));
-    let words = Vec::from_iter(words.iter().map(|it| it.to_str().unwrap_or_default()));
+    let arguments = Vec::from_iter(std::env::args_os().skip(1).take(2));
+    let arguments = Vec::from_iter(arguments.iter().map(|it| it.to_str().unwrap_or_default()));
     if let [
         "serve" | "server" | "gateway" | "worker" | "storage-node",
         ..,
     ]
-    | ["cluster", "run"] = words[..]
+    | ["cluster", "run"] = arguments[..]
     {
         start::process::limit_arenas();
     }
     let cli = Cli::read();
-    let done = match cli.command {
+    let result = match cli.command {
         Command::Serve(args) => serve::run(args),
         Command::Server(args) => minio_server::run(args),
         Command::Mc(args) => Runtime::new()
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
         Command::Completions(args) => generate::completions(&args),
         Command::Man(args) => generate::man(&args),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("holdfast: {}", with_causes(&error));

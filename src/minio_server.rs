@@ -66,11 +66,11 @@ pub(crate) struct ServerArgs {
 
 /// Serves until it is told to stop.
 pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
-    let mut given = Variables::of_process();
+    let mut given = Variables::from_process();
     // A store from an earlier release keeps its folder, protocol and root key, regardless of
     // variables that only later releases read.
-    let (folders, mut used) = match args.folders(&given.of_older_store()) {
-        Ok(folders) if folders.is_older => (folders, given.of_older_store()),
+    let (folders, mut used) = match args.folders(&given.for_legacy_store()) {
+        Ok(folders) if folders.is_legacy => (folders, given.for_legacy_store()),
         _ => {
             given = given.with_env_file()?;
             (args.folders(&given)?, given.clone().without_ignored())
@@ -79,7 +79,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let (listen, admin) = args.addresses(&used)?;
     let certs = certificates(args.certs_dir.as_deref(), &given);
     let own_tls = own_tls(args.serve.config.as_deref())?;
-    let uses_certs = !folders.is_older || args.certs_dir.is_some();
+    let uses_certs = !folders.is_legacy || args.certs_dir.is_some();
     let tls = own_tls.or(certs.clone().filter(|_| uses_certs));
     if args.print_plan {
         let files = tls.map_or_else(Default::default, |it| [it.cert, it.key]);
@@ -101,15 +101,15 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         tracing::warn!("ignoring --no-compat: the ETag of an upload is its MD5");
     }
     let takeover = find_volume(&folders, &given, &used)?;
-    let of_volume = takeover
+    let volume_settings = takeover
         .as_ref()
-        .map(|it| stored_settings::of_volume(&it.volume));
-    let of_volume = of_volume.transpose()?.unwrap_or_default();
+        .map(|it| stored_settings::volume_settings(&it.volume));
+    let volume_settings = volume_settings.transpose()?.unwrap_or_default();
     let more_certs = certs.iter().filter(|_| uses_certs);
     let more_certs = more_certs.flat_map(certificates_in_subfolders).collect();
     let unused_certs = certs.filter(|_| tls.is_none());
-    if !folders.is_older {
-        used = used.over(of_volume);
+    if !folders.is_legacy {
+        used = used.overriding(volume_settings);
         used.refuse_untranslatable()?;
     }
     if folders.are_new() {
@@ -131,14 +131,14 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         takeover.as_ref().map(|it| &it.volume),
     )?;
     let subfolders = folders.subfolders();
-    let of_minio = takeover
+    let minio_buckets = takeover
         .as_ref()
         .map(|it| it.volume.buckets())
         .transpose()?
         .unwrap_or_default();
     let others = subfolders
         .iter()
-        .filter(|path| !of_minio.iter().any(|it| path.ends_with(it)));
+        .filter(|path| !minio_buckets.iter().any(|it| path.ends_with(it)));
     settings
         .buckets
         .extend(others.filter_map(|it| bucket_for(it)));
@@ -166,13 +166,13 @@ impl ServerArgs {
             Vec::from_iter(variables.get(DATA_DIR)),
         ];
         // Ignore HOLDFAST_DATA, which the container image sets for `serve`.
-        let of_variable =
+        let from_variable =
             std::env::var_os("HOLDFAST_DATA").map(|it| crate::config::with_home(it.into()));
         let data = self
             .serve
             .data
             .as_deref()
-            .filter(|it| Some(*it) != of_variable.as_deref());
+            .filter(|it| Some(*it) != from_variable.as_deref());
         Folders::new(
             &choices
                 .into_iter()
@@ -184,17 +184,17 @@ impl ServerArgs {
 
     /// Returns the addresses of the S3 listener and the admin listener.
     fn addresses(&self, variables: &Variables) -> anyhow::Result<(Address, Address)> {
-        let of_variables = |name: &str, port: &str| {
+        let from_variables = |name: &str, port: &str| {
             let text = variables.get(name).map(|it| (name, it));
             let text = text.or_else(|| Some((port, format!(":{}", variables.get(port)?))));
             text.map(|(name, it)| Address::parse(&it).map_err(|error| anyhow!("{name}: {error}")))
                 .transpose()
         };
         let listen = (self.address.clone())
-            .or(of_variables("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")?)
+            .or(from_variables("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")?)
             .or(self.serve.listen.map(Address::from))
             .unwrap_or_else(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, 9000)).into());
-        let console = of_variables("MINIO_CONSOLE_ADDRESS", "MINIO_CONSOLE_PORT_NUMBER")?;
+        let console = from_variables("MINIO_CONSOLE_ADDRESS", "MINIO_CONSOLE_PORT_NUMBER")?;
         let admin = self.console_address.clone().or(console).unwrap_or_else(|| {
             let mut admin = self.serve.admin_listen.unwrap_or(ADMIN_LISTEN);
             if admin.port() == listen.main.port() && admin.port() != 0 {
@@ -208,16 +208,16 @@ impl ServerArgs {
 
 /// Returns the certificate files named by Holdfast's own variables or configuration file.
 fn own_tls(config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
-    let of_file = config
+    let from_file = config
         .map(Config::read)
         .transpose()?
         .unwrap_or_default()
         .0
         .tls;
-    let tls = TlsConfig::over(
+    let tls = TlsConfig::with_environment(
         std::env::var_os(TLS_CERT),
         std::env::var_os(TLS_KEY),
-        of_file,
+        from_file,
     );
     tls.files()
         .map_err(|(field, reason)| anyhow!("tls.{field}: {reason}"))
@@ -323,10 +323,10 @@ fn settings(
         serve.region = Some(Region::parse(&region).map_err(|error| anyhow!("{name}: {error}"))?);
     }
     let mut settings = Settings::new(serve)?;
-    variables.protect(&mut settings)?;
+    variables.apply_security_settings(&mut settings)?;
     settings.minio_kms_key = variables.kms_key()?;
     if let Some(key) = &settings.minio_kms_key {
-        settings.kms.fall_back_on(key);
+        settings.kms.use_minio_key_by_default(key);
     }
     for entry in variables.list(variables::BUCKETS) {
         let (name, access) = entry.split_once(':').unwrap_or((&entry, ""));

@@ -126,7 +126,7 @@ impl Roles {
             settings,
             gateway: &gateway,
             drives,
-            fragments: drives.of_region(cluster),
+            fragments: drives.store_for_region(cluster),
             data_folder,
             marks,
         };

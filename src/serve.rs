@@ -38,12 +38,12 @@ use crate::{block_on, minio_server};
 /// Serves until it is told to stop.
 pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
     crate::logging::start()?;
-    Variables::of_process().warn_of_others(
+    Variables::from_process().warn_of_others(
         &Variables::default(),
         "only `holdfast server` reads MinIO's variables",
     );
     let settings = Settings::new(args)?;
-    minio_server::check_data_folder(&settings.data, &settings.asked.folders)?;
+    minio_server::check_data_folder(&settings.data, &settings.requested.folders)?;
     run_with(settings, None)
 }
 
@@ -74,11 +74,11 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         .cloned()
         .collect();
     // Reject an invalid plan before any folder is created.
-    check_plan(&settings.data, &settings.asked)?;
+    check_plan(&settings.data, &settings.requested)?;
     let quiet = (!has_store(&settings.data)).then(crate::logging::Quiet::begin);
     let environment_key = root_key::from_environment()?.or_else(|| settings.minio_key.clone());
     if environment_key.is_none() {
-        root_key::check_place(&settings)?;
+        root_key::check_key_location(&settings)?;
     }
     let https = Https::load(settings.tls.clone(), &settings.data).context("can't serve HTTPS")?;
     let more_certs = server.iter().flat_map(|it| it.more_certs.clone());
@@ -94,13 +94,13 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
 
     let more = server.as_ref().map(|it| it.more_addresses.clone());
     let [more_s3, more_admin] = more.unwrap_or_default();
-    let s3_listener = with_more(s3_listener, more_s3, addresses.s3.port()).await;
-    let admin_listener = with_more(admin_listener, more_admin, addresses.admin.port()).await;
+    let s3_listener = bind_additional(s3_listener, more_s3, addresses.s3.port()).await;
+    let admin_listener = bind_additional(admin_listener, more_admin, addresses.admin.port()).await;
 
     let mut prepared = prepare(&settings, environment_key).await?;
-    let sole = prepared.sole.take();
-    if let Some(sole) = &sole {
-        stop::when_cancelled(sole.lost(), &stop);
+    let database_lock = prepared.database_lock.take();
+    if let Some(database_lock) = &database_lock {
+        stop::when_cancelled(database_lock.lost(), &stop);
     }
     if let Some(server) = &mut server {
         let applied =
@@ -111,7 +111,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         }
     }
     let mut banner = Banner::new(&prepared, &settings, addresses).await;
-    banner.is_in_place_of_minio = server.is_some();
+    banner.replaces_minio = server.is_some();
     let (metadata, root) = (prepared.metadata.clone(), prepared.root.pair.clone());
     let root_key_finding = root_key::finding(&prepared, &settings);
     let store = SingleServer::start(prepared, &settings, https, &stop).await?;
@@ -132,7 +132,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         }
     }
     store.admin().await_census().await;
-    banner.promise = store.admin().default_promise().await;
+    banner.protection_view = store.admin().default_promise().await;
     banner.print(&buckets::create_missing(&metadata, &settings).await);
     let folder_watch = server.map(|it| it.watch_folders(metadata.clone(), settings.clone()));
     drop((quiet, metadata));
@@ -166,7 +166,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         renewing.abort();
     }
     store.stop().await?;
-    if sole.is_some_and(|sole| sole.lost().is_cancelled()) {
+    if database_lock.is_some_and(|database_lock| database_lock.lost().is_cancelled()) {
         anyhow::bail!("stopped because another server has taken over the metadata database");
     }
     if s3.cut_connections > 0 {
@@ -277,7 +277,7 @@ impl SingleServer {
 }
 
 /// Also listens on those of the addresses that this machine has.
-async fn with_more(first: TcpListener, addresses: Vec<IpAddr>, port: u16) -> Listener {
+async fn bind_additional(first: TcpListener, addresses: Vec<IpAddr>, port: u16) -> Listener {
     let mut sockets = vec![first];
     for address in addresses {
         match TcpListener::bind((address, port)).await {

@@ -19,7 +19,7 @@ use crate::block_on;
 use crate::config::{Config, METADATA_URL, MetadataConfig};
 use crate::roles::gateway::unobserved_blobs;
 use crate::start::inspect;
-use crate::start::journal::kept_on;
+use crate::start::journal::file_stores_in_use;
 
 /// Options of `verify`.
 #[derive(Debug, Args)]
@@ -68,14 +68,15 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
         Some(file) => Config::read(file)?.0,
         None => Config::default(),
     };
-    let url = MetadataConfig::over(std::env::var_os(METADATA_URL), config.metadata)?.url;
+    let url =
+        MetadataConfig::with_environment(std::env::var_os(METADATA_URL), config.metadata)?.url;
     let opened = inspect::open(&args.data, url).await?;
     let store: Arc<dyn FragmentStore> = Arc::clone(&opened.store) as Arc<dyn FragmentStore>;
     let verifier = Verifier {
         metadata: opened.metadata.clone(),
         blobs: unobserved_blobs(Arc::clone(&store)),
         store,
-        journal: kept_on(&opened.store, &opened.metadata),
+        journal: file_stores_in_use(&opened.store, &opened.metadata),
         clock: Arc::clone(&opened.clock),
         region: opened.region.clone(),
         grace_ms: grace_ms(&config.worker),

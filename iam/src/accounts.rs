@@ -78,7 +78,7 @@ impl Session {
             .metadata()
             .accounts(page.after(), page.fetch_limit()?)
             .await?;
-        page.cut(accounts, |account| account.name.to_ascii_lowercase())
+        page.build_page(accounts, |account| account.name.to_ascii_lowercase())
     }
 
     /// Changes the display name of an account other than the first.

@@ -48,7 +48,7 @@ impl Session {
             .await?;
         Ok((
             group,
-            page.cut(members, |user| user.name.to_ascii_lowercase())?,
+            page.build_page(members, |user| user.name.to_ascii_lowercase())?,
         ))
     }
 

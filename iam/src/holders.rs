@@ -111,7 +111,7 @@ impl Session {
             .metadata()
             .iam_list::<T>(self.account, page.prefix(), page.after(), limit)
             .await?;
-        page.cut(items, |item| item.name().to_ascii_lowercase())
+        page.build_page(items, |item| item.name().to_ascii_lowercase())
     }
 
     /// Returns the inline and attached policies of a user, group or role.

@@ -55,7 +55,7 @@ use crate::oidc::Issuers;
 const MAX_ATTEMPTS: usize = 500;
 /// Maximum wait for the change lock. After that, a change runs concurrently with the one that
 /// hangs.
-const MAX_TURN_WAIT: Duration = Duration::from_secs(20);
+const MAX_LOCK_WAIT: Duration = Duration::from_secs(20);
 
 /// The IAM service. Cheap to clone.
 #[derive(Clone)]
@@ -186,7 +186,7 @@ impl Session {
     where
         F: Future<Output = Result<(T, Vec<IamChange>)>>,
     {
-        let _turn = tokio::time::timeout(MAX_TURN_WAIT, self.iam.changing.lock()).await;
+        let _guard = tokio::time::timeout(MAX_LOCK_WAIT, self.iam.changing.lock()).await;
         for _ in 0..MAX_ATTEMPTS {
             let version = self.metadata().iam_version().await?;
             let (result, changes) = plan().await?;

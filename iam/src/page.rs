@@ -46,7 +46,11 @@ impl PageRequest {
     }
 
     /// Builds the page from items that are already sorted by `key` and begin after the marker.
-    pub(super) fn cut<T>(&self, mut items: Vec<T>, key: impl Fn(&T) -> String) -> Result<Page<T>> {
+    pub(super) fn build_page<T>(
+        &self,
+        mut items: Vec<T>,
+        key: impl Fn(&T) -> String,
+    ) -> Result<Page<T>> {
         let len = self.fetch_limit()? - 1;
         let marker = items.get(len).and(items.get(len - 1)).map(key);
         items.truncate(len);
@@ -57,6 +61,6 @@ impl PageRequest {
     pub fn select<T>(&self, mut items: Vec<T>, key: impl Fn(&T) -> String) -> Result<Page<T>> {
         items.retain(|item| self.after().is_none_or(|after| key(item).as_str() > after));
         items.sort_by_cached_key(&key);
-        self.cut(items, key)
+        self.build_page(items, key)
     }
 }

@@ -165,7 +165,7 @@ impl Session {
                     .await?,
             );
         }
-        let found = page.cut(policies, sort_key)?;
+        let found = page.build_page(policies, sort_key)?;
         let mut items = Vec::new();
         for policy in found.items {
             items.push(self.policy_info(policy).await?);

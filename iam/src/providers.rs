@@ -165,7 +165,7 @@ impl Session {
 
     /// Validates a provider, and replaces the names of its groups' policies by ARNs.
     async fn checked_provider(&self, mut provider: OidcProvider) -> Result<OidcProvider> {
-        if !self.has_every_right() {
+        if !self.has_full_permissions() {
             return Err(IamError::AccessDenied(
                 "A provider decides who can get credentials. Use a root key, or a user with AdministratorAccess and no Deny."
                     .to_owned(),

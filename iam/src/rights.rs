@@ -86,20 +86,20 @@ impl Connection {
         &self,
         iam: &Iam,
         role: &IamRole,
-        asked: &AssumeRole<'_>,
+        requested: &AssumeRole<'_>,
         own: &[(&str, Option<&str>)],
     ) -> ConditionValues {
-        let seconds = asked
+        let seconds = requested
             .duration_seconds
             .unwrap_or(HOUR_SECONDS.min(role.max_session_seconds));
-        let of_call = self
+        let call_conditions = self
             .conditions(iam, own)
             .with("sts:DurationSeconds", seconds.to_string());
-        with_resource_tags(of_call, Some(&role.tags))
+        with_resource_tags(call_conditions, Some(&role.tags))
     }
 
     /// Records a decision, and returns whether it allows the call.
-    pub(super) fn passes(&self, decision: &Decision<'_>) -> bool {
+    pub(super) fn record_decision(&self, decision: &Decision<'_>) -> bool {
         self.trail.decision(decision);
         if !decision.is_allowed() {
             let reason = decision.with_address_note(decision.to_string(), self.unknown_client);
@@ -159,17 +159,17 @@ impl Session {
             }
         }
         let decision = evaluate_identity(&self.caller, action, resource, &conditions);
-        if self.connection.passes(&decision) {
+        if self.connection.record_decision(&decision) {
             return Ok(());
         }
         Err(self.connection.denied(&decision, decision.client_message()))
     }
 
     /// Authorizes a call that needs no Allow. Only an explicit Deny rejects it.
-    pub(super) fn obey_denies(&self, action: &str) -> Result<()> {
+    pub(super) fn check_not_denied(&self, action: &str) -> Result<()> {
         let conditions = self.connection.conditions(&self.iam, &[]);
         let decision = evaluate_identity(&self.caller, action, "*", &conditions);
-        match decision.is_explicit_deny() && !self.connection.passes(&decision) {
+        match decision.is_explicit_deny() && !self.connection.record_decision(&decision) {
             true => Err(self.connection.denied(&decision, decision.client_message())),
             false => Ok(()),
         }
@@ -182,7 +182,7 @@ impl Session {
     /// Authorizes a call that gives full control of another account.
     pub(super) fn authorize_administrator(&self, action: &str) -> Result<()> {
         self.authorize_admin_action(action)?;
-        if self.has_every_right() {
+        if self.has_full_permissions() {
             return Ok(());
         }
         Err(IamError::AccessDenied(format!(
@@ -195,7 +195,7 @@ impl Session {
         self.account != self.caller.account.id
     }
 
-    pub(super) fn has_every_right(&self) -> bool {
+    pub(super) fn has_full_permissions(&self) -> bool {
         let everything = builtin::find("AdministratorAccess");
         everything.is_some_and(|it| covers(&self.caller, &it.document).is_ok())
     }
@@ -245,13 +245,13 @@ impl Session {
             return Ok(());
         }
         covers_identity(&self.caller, target)?;
-        if self.caller.user_id() == target.user_id() || self.has_every_right() {
+        if self.caller.user_id() == target.user_id() || self.has_full_permissions() {
             return Ok(());
         }
         let caller = &self.caller;
         let mut subject = Subject {
             gained: vec![target.principal_arn(), target.user_id()],
-            shed: vec![caller.arn(), caller.principal_arn(), caller.user_id()],
+            lost: vec![caller.arn(), caller.principal_arn(), caller.user_id()],
             keys: [
                 "aws:username",
                 "aws:userid",
@@ -287,7 +287,7 @@ impl Session {
             ];
             self.check_bucket_policies(&Subject {
                 gained: Vec::new(),
-                shed: Vec::new(),
+                lost: Vec::new(),
                 keys,
             })
             .await?;
@@ -311,7 +311,7 @@ impl Session {
         let (old_arn, new_arn) = (arn(&old), arn(&new));
         let mut keys = changed_keys(&old, &new);
         keys.extend((old_arn != new_arn).then(|| "aws:principalarn".to_owned()));
-        if keys.is_empty() || self.has_every_right() {
+        if keys.is_empty() || self.has_full_permissions() {
             return Ok(());
         }
         let mut documents = self.documents_with_groups(&old.id).await?;
@@ -330,7 +330,7 @@ impl Session {
         let moved = |arn: &String| Vec::from_iter((old_arn != new_arn).then(|| arn.clone()));
         self.check_resource_policies(&Subject {
             gained: moved(&new_arn),
-            shed: moved(&old_arn),
+            lost: moved(&old_arn),
             keys,
         })
         .await

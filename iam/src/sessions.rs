@@ -34,7 +34,7 @@ use tags::{SessionConditions, TAG_SESSION};
 
 pub(super) const HOUR_SECONDS: u32 = 3600;
 /// The default and maximum duration for GetSessionToken, as on AWS.
-const OWN_SESSION_SECONDS: (u32, u32) = (12 * HOUR_SECONDS, 36 * HOUR_SECONDS);
+const SESSION_TOKEN_SECONDS: (u32, u32) = (12 * HOUR_SECONDS, 36 * HOUR_SECONDS);
 /// The maximum duration for AssumeRole without a role, which equals that of a presigned URL.
 const WEEK_SECONDS: u32 = 7 * 24 * HOUR_SECONDS;
 
@@ -129,30 +129,30 @@ impl Iam {
     pub(super) async fn role_session(
         &self,
         role: &IamRole,
-        asked: &AssumeRole<'_>,
+        requested: &AssumeRole<'_>,
         attributes: SessionAttributes,
     ) -> Result<NewSession> {
-        names::check_name("session", asked.session_name, MAX_USER_NAME_LEN)?;
+        names::check_name("session", requested.session_name, MAX_USER_NAME_LEN)?;
         limits::check(
             "PolicyArnsPerSession",
-            asked.policy_arns.len(),
+            requested.policy_arns.len(),
             limits::ATTACHED_POLICIES,
         )?;
-        let mut policies = Vec::from_iter(asked.policy.map(inline_policy).transpose()?);
-        for arn in &asked.policy_arns {
+        let mut policies = Vec::from_iter(requested.policy.map(inline_policy).transpose()?);
+        for arn in &requested.policy_arns {
             policies.push(compact(&self.session_policy(role.account, arn).await?));
         }
         Ok(NewSession {
             attributes,
             account: role.account,
-            arn: arn::assumed_role(role.account, &role.name, asked.session_name),
+            arn: arn::assumed_role(role.account, &role.name, requested.session_name),
             rights: SessionRights::Role {
                 role_id: role.id.clone(),
-                session_name: asked.session_name.to_owned(),
+                session_name: requested.session_name.to_owned(),
                 policies,
             },
             seconds: duration(
-                asked.duration_seconds,
+                requested.duration_seconds,
                 HOUR_SECONDS,
                 role.max_session_seconds,
             )?,
@@ -234,7 +234,7 @@ impl Session {
     #[boxed]
     pub async fn assume_role<'a>(
         &'a self,
-        asked: &AssumeRole<'a>,
+        requested: &AssumeRole<'a>,
         external_id: Option<&str>,
     ) -> Result<TemporaryCredentials> {
         const ACTION: &str = "sts:AssumeRole";
@@ -243,28 +243,28 @@ impl Session {
             .await?
             .map(|it| it.attributes)
             .unwrap_or_default();
-        let attributes = tags::inherit(inherited, &asked.tags, &asked.transitive_tag_keys)?;
+        let attributes = tags::inherit(inherited, &requested.tags, &requested.transitive_tag_keys)?;
         let refusal = |action: &str, advice: &str| {
-            let (caller, role) = (self.caller.arn(), asked.role_arn);
+            let (caller, role) = (self.caller.arn(), requested.role_arn);
             IamError::AccessDenied(format!(
                 "User: {caller} is not authorized to perform: {action} on resource: {role:.700}{advice}"
             ))
         };
-        let Some((role, trust)) = self.iam.role_by_arn(asked.role_arn).await? else {
+        let Some((role, trust)) = self.iam.role_by_arn(requested.role_arn).await? else {
             self.connection.trail.refusal(
                 ACTION,
-                asked.role_arn,
+                requested.role_arn,
                 "the role does not exist".to_owned(),
             );
             return Err(refusal(ACTION, ""));
         };
         let own = [
             ("sts:ExternalId", external_id),
-            ("sts:RoleSessionName", Some(asked.session_name)),
+            ("sts:RoleSessionName", Some(requested.session_name)),
         ];
         let (conditions, arn) = (
             self.connection
-                .role_conditions(&self.iam, &role, asked, &own),
+                .role_conditions(&self.iam, &role, requested, &own),
             role.arn(),
         );
         let trusted = TrustedRole {
@@ -278,7 +278,7 @@ impl Session {
                 attributes: &attributes,
                 request: &conditions,
             };
-            self.connection.passes(&evaluate_assume_role(
+            self.connection.record_decision(&evaluate_assume_role(
                 &self.caller,
                 action,
                 trusted,
@@ -292,7 +292,7 @@ impl Session {
             let advice = ". Name that action in the role's trust policy and allow it to the caller, or pass no session tags.";
             return Err(refusal(TAG_SESSION, advice));
         }
-        let new = self.iam.role_session(&role, asked, attributes).await?;
+        let new = self.iam.role_session(&role, requested, attributes).await?;
         self.iam
             .issue((new, self.as_parent().await?), None, &self.connection)
             .await
@@ -306,8 +306,8 @@ impl Session {
                 "Cannot call GetSessionToken with session credentials".to_owned(),
             ));
         }
-        self.obey_denies("sts:GetSessionToken")?;
-        let seconds = duration(seconds, OWN_SESSION_SECONDS.0, OWN_SESSION_SECONDS.1)?;
+        self.check_not_denied("sts:GetSessionToken")?;
+        let seconds = duration(seconds, SESSION_TOKEN_SECONDS.0, SESSION_TOKEN_SECONDS.1)?;
         let new = NewSession {
             account: self.caller.account.id,
             arn: self.caller.arn(),
@@ -337,7 +337,7 @@ impl Session {
                 "AssumeRole without a role needs a permanent key.".to_owned(),
             ));
         }
-        self.obey_denies("sts:AssumeRole")?;
+        self.check_not_denied("sts:AssumeRole")?;
         if policy.is_some() && self.caller.key_limit.is_some() {
             return Err(IamError::Validation("This key has a policy of its own, so a session policy needs a role. Name one in RoleArn.".to_owned()));
         }
@@ -370,7 +370,7 @@ impl Session {
             page.fetch_limit()?,
         );
         let sessions = self.metadata().sessions(&filter, &after, limit).await?;
-        let of_console = self
+        let console_credentials = self
             .metadata()
             .console_credentials(&filter, &after, limit - sessions.len())
             .await?;
@@ -378,7 +378,7 @@ impl Session {
             .into_iter()
             .map(|it| ListedSession::Temporary(Box::new(it)))
             .collect();
-        for credential in of_console {
+        for credential in console_credentials {
             let arn = match &credential.user_id {
                 Some(id) => self
                     .metadata()
@@ -390,7 +390,7 @@ impl Session {
             };
             all.push(ListedSession::Console(credential, arn));
         }
-        page.cut(all, |it| match it {
+        page.build_page(all, |it| match it {
             ListedSession::Temporary(session) => session.access_key.clone(),
             ListedSession::Console(credential, _) => credential.name.clone(),
         })
@@ -476,8 +476,8 @@ pub(super) fn account_of_role(text: &str) -> Result<AccountId> {
 }
 
 /// Validates a session duration. Unlike AWS, this accepts less than 15 minutes.
-fn duration(asked: Option<u32>, default: u32, max: u32) -> Result<u32> {
-    let seconds = asked.unwrap_or(default);
+fn duration(requested: Option<u32>, default: u32, max: u32) -> Result<u32> {
+    let seconds = requested.unwrap_or(default);
     if (1..=max).contains(&seconds) {
         return Ok(seconds);
     }

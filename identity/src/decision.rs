@@ -140,12 +140,12 @@ impl Decision<'_> {
     /// Whether the decision came from a Deny that applies regardless of the undecided condition
     /// keys, and in every session of the identity.
     pub fn is_certain_deny(&self) -> bool {
-        const OF_ROLE_SESSION: [&str; 3] =
+        const ROLE_SESSION_KEYS: [&str; 3] =
             ["aws:userid", "aws:principaltag/", "aws:federatedprovider"];
         let is_role = self.identity.is_some_and(Identity::is_assumed);
         let is_of_session = |key: &str| {
             key == "aws:tokenissuetime"
-                || (is_role && OF_ROLE_SESSION.iter().any(|it| key.starts_with(it)))
+                || (is_role && ROLE_SESSION_KEYS.iter().any(|it| key.starts_with(it)))
         };
         match self.reason {
             Reason::Deny(cited) | Reason::BaseDeny(cited, _) => {

@@ -19,7 +19,7 @@ mod trust;
 
 use self::acl::{AclRight, Target};
 pub use self::audit_log::{CHANGE_AUDIT_LOG, is_change};
-use self::search::{Search, Sourced};
+use self::search::{NamedPolicy, Search};
 pub use self::trust::{TrustedRole, evaluate_assume_role, evaluate_web_identity};
 use crate::conditions::Context;
 use crate::decision::Reason;
@@ -100,7 +100,7 @@ const BUCKET_POLICY_ACTIONS: [&str; 3] = [
 ];
 /// Actions that keys from `holdfast admin key create` may not perform, although their `s3:*`
 /// matches. The actions are newer than that kind of key.
-const NEWER_THAN_RELEASED_KEYS: [&str; 3] = [
+const DENIED_TO_LEGACY_KEYS: [&str; 3] = [
     "s3:PutBucketPolicy",
     "s3:PutBucketWebsite",
     "s3:DeleteBucketWebsite",
@@ -108,7 +108,7 @@ const NEWER_THAN_RELEASED_KEYS: [&str; 3] = [
 /// A bucket policy can't allow this action, because `s3:*` includes the permission to write that
 /// policy.
 const DELETE_SNAPSHOT: &str = "holdfast:DeleteSnapshot";
-const BY_OWN_RIGHTS_ONLY: [&str; 2] = [DELETE_SNAPSHOT, CHANGE_AUDIT_LOG];
+const IDENTITY_POLICY_ONLY_ACTIONS: [&str; 2] = [DELETE_SNAPSHOT, CHANGE_AUDIT_LOG];
 const KEY_LIMIT: &str = "the key's limit";
 const SESSION_POLICY: &str = "the session policy";
 
@@ -153,7 +153,9 @@ impl<'a> Evaluation<'a> {
     }
 
     fn decide(&self) -> Decision<'a> {
-        let reason = self.fixed_rule().unwrap_or_else(|| self.by_policies());
+        let reason = self
+            .fixed_rule()
+            .unwrap_or_else(|| self.decide_by_policies());
         self.decision(self.guard_audit_log(reason))
     }
 
@@ -179,8 +181,8 @@ impl<'a> Evaluation<'a> {
     /// Applies the rules that no policy or ACL can override.
     fn fixed_rule(&self) -> Option<Reason<'a>> {
         let (action, resource) = (self.search.action, self.search.resource);
-        let is_about_policy = self.is_action(&BUCKET_POLICY_ACTIONS);
-        let is_for_owner = is_about_policy || self.is_action(&BY_OWN_RIGHTS_ONLY);
+        let manages_bucket_policy = self.is_action(&BUCKET_POLICY_ACTIONS);
+        let is_for_owner = manages_bucket_policy || self.is_action(&IDENTITY_POLICY_ONLY_ACTIONS);
         let Some(identity) = self.identity() else {
             return (self.bucket.is_none() || is_for_owner).then_some(Reason::Unsigned);
         };
@@ -190,8 +192,8 @@ impl<'a> Evaluation<'a> {
             }
             let removes_policy =
                 self.is_action(&["s3:DeleteBucketPolicy"]) && self.bucket_policy().is_some();
-            let is_newer = removes_policy || self.is_action(&NEWER_THAN_RELEASED_KEYS);
-            if is_newer || !is_of_service(action, "s3") {
+            let is_newer = removes_policy || self.is_action(&DENIED_TO_LEGACY_KEYS);
+            if is_newer || !belongs_to_service(action, "s3") {
                 return Some(Reason::NotForReleasedKeys);
             }
         }
@@ -200,9 +202,9 @@ impl<'a> Evaluation<'a> {
             Some(bucket) if is_for_owner && bucket.owner.id != account => {
                 Some(Reason::OwnerAccountOnly)
             }
-            Some(_) => (is_about_policy && identity.is_unlimited_root())
+            Some(_) => (manages_bucket_policy && identity.is_unlimited_root())
                 .then_some(Reason::RootManagesPolicy),
-            None if is_of_service(action, "admin") => {
+            None if belongs_to_service(action, "admin") => {
                 (!account.is_first()).then_some(Reason::NotFirstAccount)
             }
             None => arn::account_of(resource)
@@ -211,7 +213,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn by_policies(&self) -> Reason<'a> {
+    fn decide_by_policies(&self) -> Reason<'a> {
         let all = (self.user_policies())
             .chain(self.key_limit())
             .chain(self.bucket_policy());
@@ -231,7 +233,10 @@ impl<'a> Evaluation<'a> {
     }
 
     fn allow(&self) -> Reason<'a> {
-        let Some(bucket) = self.bucket.filter(|_| !self.is_action(&BY_OWN_RIGHTS_ONLY)) else {
+        let Some(bucket) = self
+            .bucket
+            .filter(|_| !self.is_action(&IDENTITY_POLICY_ONLY_ACTIONS))
+        else {
             return self.allow_by_identity();
         };
         let target = match (self.acl_right, self.object) {
@@ -280,12 +285,12 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn user_policies(&self) -> impl Iterator<Item = Sourced<'a>> + use<'a> {
+    fn user_policies(&self) -> impl Iterator<Item = NamedPolicy<'a>> + use<'a> {
         let granted = self.identity().into_iter().flat_map(|it| &it.policies);
         granted.map(|policy| (policy.source.as_str(), &*policy.document))
     }
 
-    fn key_limit(&self) -> Option<Sourced<'a>> {
+    fn key_limit(&self) -> Option<NamedPolicy<'a>> {
         let identity = self.identity()?;
         match identity.key_limit.as_ref()? {
             KeyLimit::Policy(policy) if identity.is_assumed() => Some((SESSION_POLICY, policy)),
@@ -294,7 +299,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn bucket_policy(&self) -> Option<Sourced<'a>> {
+    fn bucket_policy(&self) -> Option<NamedPolicy<'a>> {
         Some(("the bucket policy", self.bucket?.policy.as_deref()?))
     }
 }
@@ -334,10 +339,10 @@ fn either<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<
 
 /// Whether a bucket policy can name the action. The `holdfast:` actions concern a bucket's history.
 pub(crate) fn is_bucket_action(action: &str) -> bool {
-    is_of_service(action, "s3") || is_of_service(action, "holdfast")
+    belongs_to_service(action, "s3") || belongs_to_service(action, "holdfast")
 }
 
-pub(crate) fn is_of_service(action: &str, service: &str) -> bool {
+pub(crate) fn belongs_to_service(action: &str, service: &str) -> bool {
     let prefix = action.split_once(':').map(|(prefix, _)| prefix);
     prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(service))
 }

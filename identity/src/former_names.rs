@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::arn::{self, IAM_PREFIX, STS_PREFIX};
 
-const GONE: &str = "gone/";
+const FORMER_PREFIX: &str = "gone/";
 
 /// Returns the document without its grants to the user or role `former`, an ARN whose path is
 /// ignored. Returns `None` if there are no such grants.
@@ -28,8 +28,8 @@ pub fn without_grants_to(document: &str, former: &str) -> Option<String> {
             _ => "/Principal/AWS",
         };
         for principal in statement.pointer_mut(element).into_iter().flat_map(items) {
-            if let Some(marked) = principal.as_str().and_then(|it| marked(it, former)) {
-                *principal = marked.into();
+            if let Some(replacement) = principal.as_str().and_then(|it| replacement(it, former)) {
+                *principal = replacement.into();
                 is_changed = true;
             }
         }
@@ -40,7 +40,7 @@ pub fn without_grants_to(document: &str, former: &str) -> Option<String> {
 /// Whether [`without_grants_to`] wrote this principal.
 pub(crate) fn is_former(principal: &str) -> bool {
     let parts = principal.strip_prefix(IAM_PREFIX);
-    (parts.and_then(|it| it.split_once(':'))).is_some_and(|it| it.1.starts_with(GONE))
+    (parts.and_then(|it| it.split_once(':'))).is_some_and(|it| it.1.starts_with(FORMER_PREFIX))
 }
 
 fn items(one_or_list: &mut Value) -> &mut [Value] {
@@ -51,13 +51,14 @@ fn items(one_or_list: &mut Value) -> &mut [Value] {
 }
 
 /// Returns the replacement for `principal` if it is `former` or one of its sessions.
-fn marked(principal: &str, former: &str) -> Option<String> {
+fn replacement(principal: &str, former: &str) -> Option<String> {
     let (account, (kind, name)) = (arn::account_of(principal)?, principal.split_once('/')?);
     let entity = match kind.starts_with(STS_PREFIX) && kind.ends_with(":assumed-role") {
         true => arn::role(account, "/", name.split('/').next()?),
         false => principal.to_owned(),
     };
-    arn::is_same_entity(&entity, former).then(|| format!("{IAM_PREFIX}{account}:{GONE}{name}"))
+    arn::is_same_entity(&entity, former)
+        .then(|| format!("{IAM_PREFIX}{account}:{FORMER_PREFIX}{name}"))
 }
 
 #[cfg(test)]

@@ -116,21 +116,21 @@ pub fn translate(
         PolicyKind::Bucket => Coverage::Objects,
         _ => Coverage::ObjectsAndBucket,
     };
-    let (mut kept, dropped) = rewrite(policy, kind, coverage)?;
-    if kept.is_empty() {
+    let (mut s3_statements, dropped) = rewrite(policy, kind, coverage)?;
+    if s3_statements.is_empty() {
         return Ok(Translation {
             document: None,
             dropped,
         });
     }
-    let text = document(&kept);
+    let text = document(&s3_statements);
     if let Some(key) = DIFFERENT_KEYS.iter().find(|key| text.contains(**key)) {
         return Err(TranslationError::DifferentKey(key));
     }
     if kind == PolicyKind::Bucket {
-        limit_to_anonymous_rights(&mut kept)?;
+        limit_to_anonymous_rights(&mut s3_statements)?;
     }
-    let document = document(&kept);
+    let document = document(&s3_statements);
     let chars = policy_chars(&document);
     if chars > max_chars {
         return Err(TranslationError::TooLong { chars, max_chars });
@@ -145,8 +145,9 @@ pub fn translate(
 /// Returns the text that releases up to 0.22 stored for a MinIO bucket policy. That text could
 /// allow more than the original.
 pub fn rewrite_of_0_22(policy: &Value) -> Option<String> {
-    let (kept, _) = rewrite(policy, PolicyKind::Bucket, Coverage::ObjectsAndBucket).ok()?;
-    Some(document(&kept))
+    let (s3_statements, _) =
+        rewrite(policy, PolicyKind::Bucket, Coverage::ObjectsAndBucket).ok()?;
+    Some(document(&s3_statements))
 }
 
 /// Whether [`rewrite_of_0_22`] may have added a bucket-level permission to a stored bucket policy.
@@ -191,18 +192,18 @@ fn rewrite(
     // MinIO's user id is the user's name.
     let statements: Option<Vec<Statement>> =
         serde_json::from_str(&text.replace("${aws:userid}", "${aws:username}"))?;
-    let (mut kept, mut dropped) = (Vec::new(), Patterns::new());
+    let (mut s3_statements, mut dropped) = (Vec::new(), Patterns::new());
     for statement in statements.into_iter().flatten() {
         let mut of_statement = Patterns::new();
         let sessions = statement
             .session_deny()
             .filter(|_| kind == PolicyKind::Identity);
-        kept.extend(statement.translate(coverage, &mut of_statement)?);
+        s3_statements.extend(statement.translate(coverage, &mut of_statement)?);
         of_statement.retain(|it| sessions.is_none() || !action_matches(it, OWN_SESSION_ACTIONS[0]));
         dropped.extend(of_statement);
-        kept.extend(sessions);
+        s3_statements.extend(sessions);
     }
-    Ok((kept, dropped))
+    Ok((s3_statements, dropped))
 }
 
 /// Restricts a bucket policy to anonymous requests where necessary. MinIO applies a bucket policy
@@ -317,25 +318,25 @@ fn actions(
     effect: Effect,
     dropped: &mut Patterns,
 ) -> Result<Patterns, TranslationError> {
-    let mut kept = Patterns::new();
+    let mut s3_statements = Patterns::new();
     for action in listed {
         match action.split_once(':') {
-            Some(("s3", _)) => kept.insert(action),
+            Some(("s3", _)) => s3_statements.insert(action),
             Some((service, _)) if !service.contains(['*', '?']) => dropped.insert(action),
-            None if action == "*" => kept.insert("s3:*".to_owned()),
+            None if action == "*" => s3_statements.insert("s3:*".to_owned()),
             _ => return Err(TranslationError::NoService(action)),
         };
     }
     // MinIO treats this action as an alias of GetObject.
-    if kept.contains("s3:GetObjectVersion") {
-        kept.insert("s3:GetObject".to_owned());
+    if s3_statements.contains("s3:GetObjectVersion") {
+        s3_statements.insert("s3:GetObject".to_owned());
     }
     let also = match effect {
         Effect::Allow => {
-            kept.retain(|action| DECIDED_BY.iter().all(|it| it.1 != action));
+            s3_statements.retain(|action| DECIDED_BY.iter().all(|it| it.1 != action));
             if let Some((deciding, implied)) = DECIDED_BY
                 .iter()
-                .find(|it| has(&kept, it.1) && !has(&kept, it.0))
+                .find(|it| has(&s3_statements, it.1) && !has(&s3_statements, it.0))
             {
                 return Err(TranslationError::Wildcard { implied, deciding });
             }
@@ -344,11 +345,11 @@ fn actions(
         Effect::Deny => &ALSO_DENIED[..],
     };
     for (deciding, implied) in DECIDED_BY.iter().chain(also) {
-        if has(&kept, deciding) && !has(&kept, implied) {
-            kept.insert((*implied).to_owned());
+        if has(&s3_statements, deciding) && !has(&s3_statements, implied) {
+            s3_statements.insert((*implied).to_owned());
         }
     }
-    Ok(kept)
+    Ok(s3_statements)
 }
 
 fn has(patterns: &Patterns, action: &str) -> bool {

@@ -163,7 +163,7 @@ impl AccessPolicy {
         let prefix = resource.strip_suffix('*').map(|it| (it, Extent::Prefix));
         let (resource, extent) = prefix.unwrap_or((resource, Extent::Exact));
         let possible = self.with_effect(Effect::Deny).filter(|(_, it)| {
-            it.is_about(action, resource, extent, values) != Truth::No
+            it.matches_request(action, resource, extent, values) != Truth::No
                 && it.conditions_hold(values) != Truth::No
         });
         possible.map(|(index, _)| index).collect()

@@ -26,7 +26,7 @@ use crate::wire::{Stream, Wire};
 use crate::{Allowance, HttpUrl, Net, PostError, SystemNet};
 
 /// Timeout for opening a connection, including the TLS handshake.
-const DEADLINE: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a builder for a connection pool.
 pub fn pool() -> Builder {
@@ -91,13 +91,14 @@ impl Service<Uri> for Connector {
 
 impl Connector {
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let connected = tokio::time::timeout(DEADLINE, self.wire.connect(&self.authority)).await;
+        let connected =
+            tokio::time::timeout(CONNECT_TIMEOUT, self.wire.connect(&self.authority)).await;
         connected.map_err(|_| io::ErrorKind::TimedOut)?
     }
 }
 
 /// Maximum number of concurrent handshakes. Hundreds of TLS handshakes at once would all time out.
-const OPENING_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_HANDSHAKES: usize = 32;
 
 /// A [`Connector`] for bursts. It opens a few connections at a time, and time in the queue does not
 /// count towards the timeout.
@@ -111,7 +112,7 @@ impl From<Connector> for QueuedConnector {
     fn from(connector: Connector) -> Self {
         Self {
             connector,
-            opening: Arc::new(Semaphore::new(OPENING_AT_ONCE)),
+            opening: Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES)),
         }
     }
 }
@@ -128,7 +129,7 @@ impl Service<Uri> for QueuedConnector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let (mut connector, opening) = (self.connector.clone(), Arc::clone(&self.opening));
         Box::pin(async move {
-            let _turn = opening.acquire().await.map_err(io::Error::other)?;
+            let _handshake_permit = opening.acquire().await.map_err(io::Error::other)?;
             connector.call(uri).await
         })
     }

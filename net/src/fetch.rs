@@ -11,7 +11,7 @@ use http::header::{ACCEPT, AUTHORIZATION, HOST, LOCATION, USER_AGENT};
 use http::{HeaderValue, Method, Request, Response, request};
 use http_body_util::{BodyExt, Full, Limited};
 
-use crate::post::Kept;
+use crate::post::Connection;
 use crate::wire::server_name;
 use crate::{Allowance, HttpUrl, PostError, SystemNet, Wire};
 
@@ -52,8 +52,12 @@ pub async fn fetch(
     request: request::Builder,
     body: Bytes,
 ) -> Result<Response<Bytes>, FetchError> {
-    let in_time = tokio::time::timeout(DEADLINE, exchange(server, complete(request, body)?)).await;
-    in_time.map_err(|_| PostError::Late(DEADLINE))?
+    let result = tokio::time::timeout(
+        DEADLINE,
+        exchange(server, with_common_headers(request, body)?),
+    )
+    .await;
+    result.map_err(|_| PostError::Late(DEADLINE))?
 }
 
 /// A [`fetch`] that follows redirects which keep the method, but none from HTTPS to HTTP. All hops share the deadline.
@@ -70,7 +74,7 @@ pub async fn fetch_following(
     let mut hop = Hop {
         url: url.clone(),
         wire: wire.clone(),
-        request: complete(request, body)?,
+        request: with_common_headers(request, body)?,
     };
     let all = async {
         for _ in 0..=MAX_REDIRECTS {
@@ -94,8 +98,8 @@ pub async fn fetch_following(
             "there are more than {MAX_REDIRECTS} in a row"
         )))
     };
-    let in_time = tokio::time::timeout(DEADLINE, all).await;
-    in_time.map_err(|_| PostError::Late(DEADLINE))?
+    let result = tokio::time::timeout(DEADLINE, all).await;
+    result.map_err(|_| PostError::Late(DEADLINE))?
 }
 
 /// The next request of a chain of redirects.
@@ -135,14 +139,17 @@ impl Hop {
     }
 }
 
-fn complete(request: request::Builder, body: Bytes) -> Result<Request<Bytes>, PostError> {
+fn with_common_headers(
+    request: request::Builder,
+    body: Bytes,
+) -> Result<Request<Bytes>, PostError> {
     Ok(request
         .header(ACCEPT, "application/json")
         .header(USER_AGENT, concat!("holdfast/", env!("CARGO_PKG_VERSION")))
         .body(body)?)
 }
 
-fn addressed(mut request: Request<Bytes>, url: &HttpUrl) -> http::Result<Request<Full<Bytes>>> {
+fn with_target(mut request: Request<Bytes>, url: &HttpUrl) -> http::Result<Request<Full<Bytes>>> {
     *request.uri_mut() = url.path_and_query().parse()?;
     request
         .headers_mut()
@@ -154,8 +161,8 @@ async fn exchange(
     (url, wire, allowance): (&HttpUrl, &Wire, Allowance),
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, FetchError> {
-    let request = addressed(request, url).map_err(PostError::from)?;
-    let mut connection = Kept::open(&SystemNet, url, wire, allowance).await?;
+    let request = with_target(request, url).map_err(PostError::from)?;
+    let mut connection = Connection::open(&SystemNet, url, wire, allowance).await?;
     let response = connection.sender.send_request(request).await;
     let (head, body) = response.map_err(PostError::from)?.into_parts();
     let body = Limited::new(body, MAX_BODY_LEN).collect().await;
@@ -207,7 +214,7 @@ mod tests {
             ("GET", "http://a/", "ftp://a/", EveryOrigin, None),
         ] {
             let request = Request::builder().method(method).header(AUTHORIZATION, "x");
-            let request = complete(request, Bytes::new()).unwrap();
+            let request = with_common_headers(request, Bytes::new()).unwrap();
             let mut hop = Hop {
                 url: HttpUrl::parse(from).unwrap(),
                 wire: Wire::Plain,

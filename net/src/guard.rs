@@ -48,15 +48,15 @@ impl Net for SystemNet {
     }
 
     async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
-        tuned(TcpStream::connect(address).await?)
+        configure_socket(TcpStream::connect(address).await?)
     }
 
     fn proxy(&self) -> Option<&OutboundProxy> {
-        proxy::OF_PROCESS.get()
+        proxy::PROCESS_PROXY.get()
     }
 }
 
-pub(crate) fn tuned(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+pub(crate) fn configure_socket(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
     stream.set_nodelay(true)?;
     // Makes an upload's progress reflect the network, and not a kernel buffer of several megabytes.
     #[cfg(target_os = "linux")]
@@ -163,7 +163,7 @@ async fn admitted(
     let admitted: Vec<IpAddr> = all
         .into_iter()
         .filter(|ip| allowance.admits(*ip))
-        .take(MOST_ADDRESSES)
+        .take(MAX_ADDRESSES)
         .collect();
     if admitted.is_empty() {
         return Err(DialError::Blocked {
@@ -186,7 +186,7 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 /// Timeout for the local lookup of a name that the proxy resolves.
 const OPTIONAL_LOOKUP_DEADLINE: Duration = Duration::from_secs(1);
 /// Maximum number of addresses to try, which bounds the duration of an attempt.
-const MOST_ADDRESSES: usize = 4;
+const MAX_ADDRESSES: usize = 4;
 
 #[cfg(test)]
 mod tests {

@@ -31,7 +31,7 @@ impl FromStr for NodeAddress {
     type Err = NodeAddressError;
 
     fn from_str(text: &str) -> Result<Self, NodeAddressError> {
-        let wrong = || NodeAddressError {
+        let invalid = || NodeAddressError {
             text: text.to_owned(),
         };
         let plain = text.trim();
@@ -39,7 +39,7 @@ impl FromStr for NodeAddress {
         let plain = plain.strip_prefix("http://").unwrap_or(plain);
         let plain = plain.strip_suffix('/').unwrap_or(plain);
         if plain.contains(['/', '?']) {
-            return Err(wrong());
+            return Err(invalid());
         }
         let has_port = |text: &str| {
             text.rsplit_once(':')
@@ -51,7 +51,7 @@ impl FromStr for NodeAddress {
             format!("{plain}:{}", Self::PORT)
         };
         let url = HttpUrl::parse(&format!("http://{with_port}"));
-        let url = url.map_err(|_| wrong())?;
+        let url = url.map_err(|_| invalid())?;
         Ok(Self {
             host: url.host().to_owned(),
             authority: url.authority().to_owned(),

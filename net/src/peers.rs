@@ -80,12 +80,12 @@ impl Peer {
     /// digit.
     pub fn new(role: PeerRole, name: impl Into<String>) -> Result<Self, PeerNameError> {
         let name = name.into();
-        let is_good = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        let begins_well = name
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        let has_valid_start = name
             .bytes()
             .next()
             .is_some_and(|it| it.is_ascii_alphanumeric());
-        if begins_well && name.len() <= MAX_NAME_LEN && name.bytes().all(is_good) {
+        if has_valid_start && name.len() <= MAX_NAME_LEN && name.bytes().all(is_allowed) {
             Ok(Self { role, name })
         } else {
             Err(PeerNameError)

@@ -74,18 +74,18 @@ pub struct Poster {
     content_type: &'static str,
     net: Arc<dyn Net>,
     deadline: Duration,
-    idle: Mutex<Vec<Kept>>,
+    idle: Mutex<Vec<Connection>>,
 }
 
 /// A connection that can be reused for the next POST.
-pub(crate) struct Kept {
+pub(crate) struct Connection {
     pub(crate) sender: http1::SendRequest<Full<Bytes>>,
     opened: Instant,
     /// The task that drives the connection. It is aborted when the connection is dropped.
     task: Task,
 }
 
-impl Kept {
+impl Connection {
     pub(crate) async fn open(
         net: &dyn Net,
         url: &HttpUrl,
@@ -158,13 +158,17 @@ impl Poster {
     }
 
     async fn exchange(&self, body: Bytes) -> Result<Reply, PostError> {
-        if let Some(mut kept) = self.take() {
+        if let Some(mut connection) = self.take_idle() {
             // The server may have closed the idle connection. In that case, retry on a new one.
-            if let Ok(response) = kept.sender.send_request(self.request(body.clone())?).await {
-                return Ok(self.finish(response, kept).await);
+            if let Ok(response) = connection
+                .sender
+                .send_request(self.request(body.clone())?)
+                .await
+            {
+                return Ok(self.finish(response, connection).await);
             }
         }
-        let mut fresh = Kept::open(&*self.net, &self.url, &self.wire, self.allowance).await?;
+        let mut fresh = Connection::open(&*self.net, &self.url, &self.wire, self.allowance).await?;
         let response = fresh.sender.send_request(self.request(body)?).await?;
         Ok(self.finish(response, fresh).await)
     }
@@ -181,11 +185,11 @@ impl Poster {
     }
 
     /// Discards the response body, and keeps the connection if the body ended within the limits.
-    async fn finish(&self, response: http::Response<Incoming>, kept: Kept) -> Reply {
+    async fn finish(&self, response: http::Response<Incoming>, connection: Connection) -> Reply {
         let (head, body) = response.into_parts();
         let drained = tokio::time::timeout(DRAIN_DEADLINE, drain(body)).await;
         if drained == Ok(true) {
-            self.keep(kept);
+            self.put_idle(connection);
         }
         Reply {
             status: head.status,
@@ -193,17 +197,21 @@ impl Poster {
         }
     }
 
-    fn take(&self) -> Option<Kept> {
+    fn take_idle(&self) -> Option<Connection> {
         let mut idle = self.idle.lock();
-        idle.retain(|kept| kept.opened.elapsed() < LONGEST_KEPT && !kept.sender.is_closed());
-        let ready = idle.iter().rposition(|kept| kept.sender.is_ready())?;
+        idle.retain(|connection| {
+            connection.opened.elapsed() < MAX_CONNECTION_AGE && !connection.sender.is_closed()
+        });
+        let ready = idle
+            .iter()
+            .rposition(|connection| connection.sender.is_ready())?;
         Some(idle.swap_remove(ready))
     }
 
-    fn keep(&self, kept: Kept) {
+    fn put_idle(&self, connection: Connection) {
         let mut idle = self.idle.lock();
-        if idle.len() < MOST_KEPT && !kept.task.0.is_finished() {
-            idle.push(kept);
+        if idle.len() < MAX_IDLE_CONNECTIONS && !connection.task.0.is_finished() {
+            idle.push(connection);
         }
     }
 }
@@ -223,15 +231,15 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 
 /// Discards the body. Returns whether it ended within `MAX_BODY_LEN` bytes.
 async fn drain(mut body: Incoming) -> bool {
-    let mut left = MAX_BODY_LEN;
+    let mut remaining = MAX_BODY_LEN;
     while !body.is_end_stream() {
         match body.frame().await {
             None => return true,
             Some(Err(_)) => return false,
             Some(Ok(frame)) => {
                 let len = frame.data_ref().map_or(0, Bytes::len);
-                match left.checked_sub(len) {
-                    Some(rest) => left = rest,
+                match remaining.checked_sub(len) {
+                    Some(rest) => remaining = rest,
                     None => return false,
                 }
             }
@@ -258,9 +266,9 @@ const MAX_BODY_LEN: usize = 64 << 10;
 /// Timeout for discarding the body. The response counts as received once its head has arrived.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(2);
 /// Maximum age of a reused connection, so that the name is resolved again at least this often.
-const LONGEST_KEPT: Duration = Duration::from_secs(60);
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
 /// Maximum number of idle connections. It exceeds the number of concurrent POSTs to one address.
-const MOST_KEPT: usize = 64;
+const MAX_IDLE_CONNECTIONS: usize = 64;
 
 #[cfg(test)]
 mod tests;

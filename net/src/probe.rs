@@ -33,7 +33,7 @@ pub async fn probe_listener(
     marker: HeaderName,
 ) -> io::Result<Response<()>> {
     let mut socket = TcpStream::connect((url.host(), url.port())).await?;
-    if proxies.announce(socket.local_addr()?) {
+    if proxies.sends_proxy_header(socket.local_addr()?) {
         socket.write_all(b"PROXY UNKNOWN\r\n").await?;
     }
     let wire = match url.is_tls() {

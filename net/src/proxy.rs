@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::guard::tuned;
+use crate::guard::configure_socket;
 use crate::server::Networks;
 use crate::{DialError, HttpUrl, Reach, Stream, Wire, reach};
 
@@ -18,7 +18,7 @@ use crate::{DialError, HttpUrl, Reach, Stream, Wire, reach};
 const DEADLINE: Duration = Duration::from_secs(4);
 const MAX_HEAD_LEN: u64 = 16 << 10;
 
-pub(crate) static OF_PROCESS: OnceLock<OutboundProxy> = OnceLock::new();
+pub(crate) static PROCESS_PROXY: OnceLock<OutboundProxy> = OnceLock::new();
 
 /// A proxy, and the hosts that use it. Domains are in lower case and include their subdomains.
 pub struct OutboundProxy {
@@ -39,7 +39,7 @@ pub struct OutboundProxy {
 impl OutboundProxy {
     /// Makes it the proxy of [`SystemNet`](crate::SystemNet). Only the first call in a process has an effect.
     pub fn install(self) {
-        OF_PROCESS.get_or_init(|| self);
+        PROCESS_PROXY.get_or_init(|| self);
     }
 
     pub(crate) fn is_for_host(&self, host: &str) -> bool {
@@ -49,10 +49,10 @@ impl OutboundProxy {
     /// Returns whether `ip` is reached through the proxy. For a proxy on another machine, a
     /// loopback or link-local address would mean a different server.
     pub(crate) fn is_for_address(&self, ip: IpAddr) -> bool {
-        let is_here =
+        let is_proxy_on_this_machine =
             self.url.host() == "localhost" || self.url.ip().is_some_and(|it| it.is_loopback());
         let is_local = matches!(reach(ip), Reach::Loopback | Reach::LinkLocal);
-        (is_here || !is_local) && !self.direct_networks.contains(ip)
+        (is_proxy_on_this_machine || !is_local) && !self.direct_networks.contains(ip)
     }
 
     pub(crate) fn resolves(&self, host: &str) -> bool {
@@ -68,7 +68,7 @@ impl OutboundProxy {
 
     async fn open(&self, target: &str) -> io::Result<Box<dyn Stream>> {
         let socket = tokio::net::TcpStream::connect((self.url.host(), self.url.port())).await?;
-        let mut stream = BufReader::new(self.wire.over(tuned(socket)?).await?);
+        let mut stream = BufReader::new(self.wire.over(configure_socket(socket)?).await?);
         let authorization = self
             .credentials
             .as_ref()
@@ -122,10 +122,10 @@ fn is_within(host: &str, domains: &[String]) -> bool {
     let is_name = host
         .bytes()
         .all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));
-    let mut starts = domains
+    let mut prefixes = domains
         .iter()
         .filter_map(|it| host.strip_suffix(it.as_str()));
-    is_name && starts.any(|it| it.is_empty() || it.ends_with('.'))
+    is_name && prefixes.any(|it| it.is_empty() || it.ends_with('.'))
 }
 
 #[cfg(test)]

@@ -41,14 +41,14 @@ impl HttpUrl {
         if text.contains('#') {
             return Err(UrlError("it has a fragment (#), which is never sent"));
         }
-        let not_one = UrlError("it is not a URL such as https://events.example/hook");
-        let uri: Uri = text.parse().map_err(|_| not_one.clone())?;
+        let malformed = UrlError("it is not a URL such as https://events.example/hook");
+        let uri: Uri = text.parse().map_err(|_| malformed.clone())?;
         let (is_tls, default_port) = match uri.scheme_str() {
             Some("http") => (false, 80),
             Some("https") => (true, 443),
             _ => return Err(UrlError("it begins with neither http:// nor https://")),
         };
-        let authority = uri.authority().ok_or_else(|| not_one.clone())?;
+        let authority = uri.authority().ok_or_else(|| malformed.clone())?;
         if authority.as_str().contains('@') {
             return Err(UrlError(
                 "it contains a user name or password: use a token instead",
@@ -56,7 +56,7 @@ impl HttpUrl {
         }
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         if host.is_empty() {
-            return Err(not_one);
+            return Err(malformed);
         }
         // An invalid port (`:x`, `:99999`) must not fall back to the default port.
         let after_host = &authority.as_str()[authority.host().len()..];

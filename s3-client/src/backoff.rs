@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep_until};
 const RETRY: Backoff = Backoff::from_millis(200, 20_000);
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(900);
 /// Throttling is reported once it lasts this long. Shorter throttling is routine.
-const REPORTED_FROM: Duration = Duration::from_secs(20);
+const REPORT_AFTER: Duration = Duration::from_secs(20);
 /// How long a throttling record is kept after the end of its pause.
-const REFUSAL_KEPT_FOR: Duration = Duration::from_secs(60);
+const REFUSAL_RETENTION: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct SharedPause(Mutex<Option<Throttling>>);
@@ -40,7 +40,7 @@ struct Refusal {
 
 impl Refusal {
     fn is_recent(&self) -> bool {
-        self.until.elapsed() < REFUSAL_KEPT_FOR
+        self.until.elapsed() < REFUSAL_RETENTION
     }
 }
 
@@ -115,7 +115,7 @@ impl SharedPause {
     pub(crate) fn lasting_cause(&self) -> Option<String> {
         let state = self.0.lock();
         let refusals = state.as_ref()?.refusals.values();
-        let lasting = refusals.filter(|it| it.is_recent() && it.until >= it.since + REPORTED_FROM);
+        let lasting = refusals.filter(|it| it.is_recent() && it.until >= it.since + REPORT_AFTER);
         lasting.min_by_key(|it| it.since).map(|it| it.cause.clone())
     }
 }

@@ -31,14 +31,14 @@ use crate::request::read_text;
 use crate::{Body, Error, Key, Signing, Transport, UNSIGNED_PAYLOAD, xml};
 
 /// How long a request may make no progress.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The stall timeout for CompleteMultipartUpload, to which some services respond only after joining
 /// the parts.
-const STALL_OF_COMPLETION: Duration = Duration::from_secs(600);
+const COMPLETION_STALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a large upload may show no progress while network buffers drain.
 pub const LONGEST_UPLOAD_STALL: Duration = Duration::from_secs(300);
 /// Idle timeout for pooled connections. AWS closes an idle connection after 20 s.
-const IDLE: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A service's address and credentials.
 pub struct Endpoint<'a> {
@@ -76,7 +76,7 @@ impl Host {
     fn new(connector: CheckedConnector, origin: &str, region: &str) -> Arc<Self> {
         Arc::new(Self {
             pool: pool()
-                .pool_idle_timeout(IDLE)
+                .pool_idle_timeout(IDLE_TIMEOUT)
                 // 2 KiB of user metadata can take this many headers.
                 .http1_max_headers(1100)
                 .build(connector),
@@ -288,9 +288,9 @@ impl Transport for HttpTransport {
                 .query()
                 .is_some_and(|it| it.contains("uploadId="))
         {
-            STALL_OF_COMPLETION
+            COMPLETION_STALL_TIMEOUT
         } else {
-            STALL
+            STALL_TIMEOUT
         };
         let stalled = move || Error::Stalled(stall.as_secs());
         let has_body = request.headers().contains_key(CONTENT_LENGTH);

@@ -197,7 +197,7 @@ fn parse(text: &str, versions: bool) -> Result<Page, Error> {
 fn listed(node: Node<'_, '_>) -> Option<Listed> {
     let is_marker = node.tag_name().name() == "DeleteMarker";
     let date = DateTime::from_str(child(node, "LastModified")?, Format::DateTimeWithOffset).ok()?;
-    let of_object = |name| child(node, name).filter(|_| !is_marker);
+    let object_field = |name| child(node, name).filter(|_| !is_marker);
     Some(Listed {
         version_id: child(node, "VersionId").unwrap_or("null").to_owned(),
         is_latest: child(node, "IsLatest") != Some("false"),
@@ -207,12 +207,12 @@ fn listed(node: Node<'_, '_>) -> Option<Listed> {
         } else {
             child(node, "Size")?.parse().ok()?
         },
-        etag: of_object("ETag")
+        etag: object_field("ETag")
             .unwrap_or_default()
             .trim_matches('"')
             .to_owned(),
         last_modified_ms: date.to_millis().ok()?.try_into().unwrap_or(0),
-        class: of_object("StorageClass").map(str::to_owned),
+        class: object_field("StorageClass").map(str::to_owned),
     })
 }
 

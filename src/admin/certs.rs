@@ -17,7 +17,7 @@ use holdfast_types::shell_word;
 use serde::Serialize;
 
 pub(crate) use self::folder::CertsFolder;
-use self::folder::Done;
+use self::folder::Creation;
 use self::holder::Holder;
 use crate::cli::folder as folder_value;
 
@@ -113,17 +113,17 @@ pub(super) fn run(args: &CertsArgs, as_json: bool) -> anyhow::Result<String> {
         named.as_path()
     };
     let open = || CertsFolder::open(existing.to_owned());
-    let with_delivery = |text: String| Ok(text + &delivery(existing, &open()?)?);
+    let with_delivery = |text: String| Ok(text + &delivery_advice(existing, &open()?)?);
     match &args.command {
         CertsCommand::Init(to) => {
             let to = to.to.as_ref().unwrap_or(&named);
-            let done = CertsFolder::new(to.clone()).make_authority()?;
-            Ok(begun(done, "a certificate authority", to))
+            let done = CertsFolder::new(to.clone()).create_authority()?;
+            Ok(creation_message(done, "a certificate authority", to))
         }
         CertsCommand::Secret(to) => {
             let to = to.to.as_ref().unwrap_or(&named);
-            let done = CertsFolder::new(to.clone()).make_secret()?;
-            Ok(begun(done, "a secret", to))
+            let done = CertsFolder::new(to.clone()).create_secret()?;
+            Ok(creation_message(done, "a secret", to))
         }
         CertsCommand::Machine(it) => add_machine(&open()?, &it.name),
         CertsCommand::Gateway(it) => add(&open()?, PeerRole::Gateway, &it.name),
@@ -142,7 +142,7 @@ pub(super) fn run(args: &CertsArgs, as_json: bool) -> anyhow::Result<String> {
 
 /// Returns instructions for delivering changed files to the machines, if a plain copy is not the
 /// way.
-fn delivery(path: &Path, folder: &CertsFolder) -> anyhow::Result<String> {
+fn delivery_advice(path: &Path, folder: &CertsFolder) -> anyhow::Result<String> {
     let mut text = String::new();
     if let Some(out) = path.parent().filter(|it| it.join("plan.toml").exists()) {
         let out = shell_word(&Path::new(".").join(out).to_string_lossy());
@@ -158,14 +158,14 @@ fn delivery(path: &Path, folder: &CertsFolder) -> anyhow::Result<String> {
     Ok(text)
 }
 
-fn begun(done: Done, what: &str, folder: &Path) -> String {
+fn creation_message(done: Creation, credential: &str, folder: &Path) -> String {
     let folder = folder.display();
     match done {
-        Done::Made => format!(
-            "Created {what} in {folder}. It gives full access to the storage nodes: back the folder \
+        Creation::Created => format!(
+            "Created {credential} in {folder}. It gives full access to the storage nodes: back the folder \
              up and keep it off the cluster's machines.\n"
         ),
-        Done::WasThere => format!("{folder} already has {what}\n"),
+        Creation::AlreadyExisted => format!("{folder} already has {credential}\n"),
     }
 }
 
@@ -173,26 +173,26 @@ fn add(folder: &CertsFolder, role: PeerRole, name: &str) -> anyhow::Result<Strin
     let holder = folder.process(Peer::new(role, name)?);
     let existed = holder.folder.exists();
     folder.add(&holder)?;
-    added(folder, &holder, existed)
+    added_message(folder, &holder, existed)
 }
 
 fn add_machine(folder: &CertsFolder, name: &str) -> anyhow::Result<String> {
     let [node, _] = folder.machine(name)?;
     let existed = node.folder.exists();
     folder.add_machine(name)?;
-    added(folder, &node, existed)
+    added_message(folder, &node, existed)
 }
 
-fn added(folder: &CertsFolder, holder: &Holder, existed: bool) -> anyhow::Result<String> {
+fn added_message(folder: &CertsFolder, holder: &Holder, existed: bool) -> anyhow::Result<String> {
     let until = match folder.certificate(holder)? {
         Some(certificate) => format!(", valid until {}", day(certificate.ends)),
         None => String::new(),
     };
-    let (owner, place) = (holder.owner(), holder.folder.display());
+    let (owner, holder_folder) = (holder.owner(), holder.folder.display());
     Ok(if existed {
-        format!("{owner} already exists in {place}{until}\n")
+        format!("{owner} already exists in {holder_folder}{until}\n")
     } else {
-        format!("{owner}{until}: copy {place} to its machine\n")
+        format!("{owner}{until}: copy {holder_folder} to its machine\n")
     })
 }
 
@@ -308,11 +308,14 @@ impl CertificateView {
 fn list(folder: &CertsFolder, as_json: bool) -> anyhow::Result<String> {
     let mut views = Vec::new();
     if let Some(authority) = folder.authority()? {
-        let own = Some(authority.certificate());
-        views.push(CertificateView::new("authority".to_owned(), own));
+        let certificate = Some(authority.certificate());
+        views.push(CertificateView::new("authority".to_owned(), certificate));
     }
-    if let Some(own) = folder.intermediate()? {
-        views.push(CertificateView::new("intermediate".to_owned(), Some(&own)));
+    if let Some(certificate) = folder.intermediate()? {
+        views.push(CertificateView::new(
+            "intermediate".to_owned(),
+            Some(&certificate),
+        ));
     }
     let revoked = folder.revocations()?;
     for holder in folder.holders()? {

@@ -51,10 +51,10 @@ impl<'a> Local<'a> {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
         let variables = std::env::vars_os().filter_map(text).collect();
-        Self::with(args, variables, PACKAGED.as_ref(), DEFAULT_DATA.into())
+        Self::from_sources(args, variables, PACKAGED.as_ref(), DEFAULT_DATA.into())
     }
 
-    fn with(
+    fn from_sources(
         args: &'a ConnectionArgs,
         mut variables: Variables,
         packaged: &Path,
@@ -83,16 +83,20 @@ impl<'a> Local<'a> {
     }
 
     /// Returns the given endpoint, or else the admin listener of this machine's server. If the
-    /// trusted certificates come from a file, the certificate in `also` is trusted too.
-    pub(super) fn endpoint_trusting(&self, also: Option<&Path>) -> anyhow::Result<Endpoint> {
+    /// trusted certificates come from a file, the certificate in `also_trusted` is trusted too.
+    pub(super) fn endpoint_trusting(
+        &self,
+        also_trusted: Option<&Path>,
+    ) -> anyhow::Result<Endpoint> {
         let ca_file = self.args.ca_file.as_deref();
         let endpoint =
-            |url: &str, ca_file: Option<&Path>, also: &[&Path]| match &self.args.peer_certs {
+            |url: &str, ca_file: Option<&Path>, also_trusted: &[&Path]| match &self.args.peer_certs
+            {
                 Some(folder) => Endpoint::of_cluster(url, folder),
-                None => Endpoint::parse(url, ca_file, also),
+                None => Endpoint::parse(url, ca_file, also_trusted),
             };
         if let Some(url) = &self.args.endpoint {
-            return endpoint(url, ca_file, also.as_slice());
+            return endpoint(url, ca_file, also_trusted.as_slice());
         }
         let is_open = |address| TcpStream::connect_timeout(&address, PROBE_DEADLINE).is_ok();
         let (url, certificate) = self.listener(is_open);
@@ -102,8 +106,8 @@ impl<'a> Local<'a> {
             .as_deref()
             .or(self.service.as_ref().map(Service::data));
         let replacement = Https::file_in(data.unwrap_or(&self.default_data));
-        let also = Vec::from_iter(also.into_iter().chain([replacement.as_path()]));
-        endpoint(&url, ca_file.or(certificate.as_deref()), &also)
+        let also_trusted = Vec::from_iter(also_trusted.into_iter().chain([replacement.as_path()]));
+        endpoint(&url, ca_file.or(certificate.as_deref()), &also_trusted)
     }
 
     /// The listener's URL, and its certificate if it has HTTPS.
@@ -124,14 +128,14 @@ impl<'a> Local<'a> {
 
     fn listener_of(&self, service: Option<&Service>) -> (SocketAddr, Option<PathBuf>) {
         let variable = |name: &str| {
-            let own = self.variables.get(name);
-            own.or_else(|| service?.variables.get(name))
+            let from_environment = self.variables.get(name);
+            from_environment.or_else(|| service?.variables.get(name))
         };
         let config = service.map(|it| it.config.clone()).unwrap_or_default();
         let named = variable("HOLDFAST_ADMIN_LISTEN").and_then(|it| listener(it).ok());
         let address = named.or(config.admin.listen).unwrap_or(ADMIN_LISTEN);
         let file = |name| variable(name).map(Into::into);
-        let tls = TlsConfig::over(file(TLS_CERT), file(TLS_KEY), config.tls);
+        let tls = TlsConfig::with_environment(file(TLS_CERT), file(TLS_KEY), config.tls);
         (reachable(address), tls.cert)
     }
 
@@ -161,9 +165,9 @@ impl<'a> Local<'a> {
             }
         }
         if self.args.data.is_none() {
-            let of_service = self.service.as_ref().map(Service::data);
-            let of_service = of_service.filter(|data| *data != self.default_data);
-            for data in of_service.into_iter().chain([&*self.default_data]) {
+            let service_data = self.service.as_ref().map(Service::data);
+            let service_data = service_data.filter(|data| *data != self.default_data);
+            for data in service_data.into_iter().chain([&*self.default_data]) {
                 if let Some(found) = root_key(data, &mut problems)? {
                     return Ok(found);
                 }
@@ -175,8 +179,8 @@ impl<'a> Local<'a> {
             let token = self.variables.get("AWS_SESSION_TOKEN").cloned();
             return Ok(Credentials { key, token, source });
         }
-        let of_minio = minio_server::variables::Variables::new(self.variables.clone());
-        if let Some(pair) = of_minio.with_env_file()?.root_key()? {
+        let minio_variables = minio_server::variables::Variables::new(self.variables.clone());
+        if let Some(pair) = minio_variables.with_env_file()?.root_key()? {
             let key = Key {
                 access_key: pair.access_key,
                 secret_key: pair.secret_key,

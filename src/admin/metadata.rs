@@ -32,7 +32,7 @@ use super::recover::command::RecoverArgs;
 use super::relocate::{self, MoveArgs};
 use crate::cli::ConnectionArgs;
 use crate::config::DEFAULT_DATA;
-use crate::start::{DataFolder, closed_shelves, cluster_of};
+use crate::start::{DataFolder, cluster_of, read_only_file_stores};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MetadataCommand {
@@ -85,7 +85,7 @@ pub(crate) struct RestoreArgs {
     /// The state with the later revocations: a newer backup, an SQLite database or `postgres://...` [default: the
     /// newest in DATA, in FILE.newest or on the server of --into].
     #[arg(long, value_name = "FILE|URL", conflicts_with = "old_access")]
-    access_from: Option<access::Place>,
+    access_from: Option<access::AccessSource>,
     /// Restore although later revocations are unknown. Without this, only list what would be open.
     #[arg(long)]
     yes: bool,
@@ -110,7 +110,7 @@ pub(super) async fn run(
         MetadataCommand::Reconcile(args) => Admin::new(connection)?.reconcile(args).await,
         MetadataCommand::Verify(FileArgs { file }) => {
             let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;
-            tell(&info, as_json)
+            print_summary(&info, as_json)
         }
         MetadataCommand::Restore(args) => restore_into(args, data, as_json).await,
         MetadataCommand::RecoverBackup(args) => recover::run(args, data, as_json).await,
@@ -131,7 +131,7 @@ pub(super) fn read(file: &std::path::Path, as_json: bool) -> anyhow::Result<Imag
         .with_context(|| format!("{} is not a valid backup", file.display()))
 }
 
-pub(super) fn tell(info: &ImageInfo, as_json: bool) -> anyhow::Result<()> {
+pub(super) fn print_summary(info: &ImageInfo, as_json: bool) -> anyhow::Result<()> {
     if as_json {
         return out(&format!("{}\n", serde_json::to_string(info)?));
     }
@@ -159,12 +159,12 @@ async fn restore_into(
     // The lock is held to the end, so that no server starts meanwhile. A cluster's metadata needs
     // no data folder.
     let mut data = match root.exists() || !is_into_postgres {
-        true => Some(DataFolder::take(root)?),
+        true => Some(DataFolder::lock(root)?),
         false => None,
     };
     let (mut shelves, mut cluster) = (Vec::new(), None);
     if let Some(data) = &data {
-        shelves = closed_shelves(data, FileStoreFolder::Metadata).await?;
+        shelves = read_only_file_stores(data, FileStoreFolder::Metadata).await?;
         cluster = cluster_of(data)?;
     }
     let plan = access::plan(&args, &content, data.as_ref(), as_json).await?;
@@ -175,7 +175,7 @@ async fn restore_into(
     let into = match (args.into, &data) {
         (Some(url), _) => RestoreInto::Postgres(url.secret().to_owned()),
         (None, Some(data)) => {
-            data.make_database_folder()?;
+            data.create_database_folder()?;
             RestoreInto::Sqlite(data.database())
         }
         (None, None) => bail!("there is no data folder to restore into"),
@@ -199,11 +199,11 @@ async fn restore_into(
     if let (Some(cluster), false) = (restored.info.cluster, is_of_cluster) {
         let data = match data.take() {
             Some(data) => data,
-            None => DataFolder::take(root)?,
+            None => DataFolder::lock(root)?,
         };
         data.marker().write(cluster, is_into_postgres)?;
     }
-    tell(&restored.info, as_json)?;
+    print_summary(&restored.info, as_json)?;
     eprint!("{}", plan.report);
     if let Some(aside) = restored.set_aside {
         eprintln!("the previous database was moved to {}", aside.display());

@@ -33,26 +33,26 @@ use self::nodes::Nodes;
 use super::master_keys::stored_keys;
 use crate::minio_server::variables::{Variables, master_key_of};
 use crate::roles::gateway::unobserved_blobs;
-use crate::start::{DataFolder, closed_shelves, inspect};
+use crate::start::{DataFolder, inspect, read_only_file_stores};
 
 /// The drives of a store whose metadata is lost.
 pub(super) enum Drives {
     /// Drives below a data folder, which stays locked meanwhile.
-    Here(DataFolder),
+    Local(DataFolder),
     /// Drives on storage nodes.
     OnNodes(Nodes),
 }
 
 impl Drives {
     /// Locks a data folder. Fails if it has no drive, because an empty result would suggest that no backup exists.
-    async fn below(root: &Path) -> anyhow::Result<Self> {
+    async fn in_data_folder(root: &Path) -> anyhow::Result<Self> {
         let drives = root.join("drives");
         let unreadable = || format!("can't read {}", drives.display());
         if drives.try_exists().with_context(unreadable)? {
-            let data = DataFolder::take(root)?;
-            let shelves = closed_shelves(&data, FileStoreFolder::Backups).await?;
+            let data = DataFolder::lock(root)?;
+            let shelves = read_only_file_stores(&data, FileStoreFolder::Backups).await?;
             if !shelves.is_empty() {
-                return Ok(Self::Here(data));
+                return Ok(Self::Local(data));
             }
         }
         bail!(
@@ -66,9 +66,9 @@ impl Drives {
     }
 
     /// Reads the backup manifests from the drives.
-    pub(super) async fn slips(&self) -> anyhow::Result<Manifests> {
+    pub(super) async fn manifests(&self) -> anyhow::Result<Manifests> {
         let shelves = match self {
-            Self::Here(data) => closed_shelves(data, FileStoreFolder::Backups).await?,
+            Self::Local(data) => read_only_file_stores(data, FileStoreFolder::Backups).await?,
             Self::OnNodes(nodes) => nodes.store.slips(),
         };
         Ok(tokio::task::spawn_blocking(move || Manifests::read(&shelves)).await?)
@@ -77,8 +77,8 @@ impl Drives {
     /// Returns the drives' files of the PostgreSQL journal, and a survey of them.
     async fn journal(&self) -> anyhow::Result<(Arc<dyn JournalStore>, Survey)> {
         let (drives, files): (_, Arc<dyn JournalStore>) = match self {
-            Self::Here(data) => {
-                let shelves = closed_shelves(data, FileStoreFolder::Journal).await?;
+            Self::Local(data) => {
+                let shelves = read_only_file_stores(data, FileStoreFolder::Journal).await?;
                 (
                     shelves.iter().map(|it| it.drive()).collect(),
                     Arc::new(AsyncFileStore::Listed(shelves)),
@@ -95,14 +95,14 @@ impl Drives {
 
     async fn fragments(&self) -> anyhow::Result<Arc<dyn FragmentStore>> {
         Ok(match self {
-            Self::Here(data) => Arc::new(inspect::open_drives(data).await?),
+            Self::Local(data) => Arc::new(inspect::open_drives(data).await?),
             Self::OnNodes(nodes) => Arc::new(nodes.store.clone()),
         })
     }
 
     fn master_keys(&self) -> anyhow::Result<StoredKeys> {
         match self {
-            Self::Here(data) => stored_keys(data.root(), &[]),
+            Self::Local(data) => stored_keys(data.root(), &[]),
             Self::OnNodes(nodes) => Ok(StoredKeys::read(&nodes.master_keys, None)?),
         }
     }
@@ -111,39 +111,39 @@ impl Drives {
 /// Reads a backup into a new file, which gets its final name once it is complete and durable.
 pub(super) async fn backup_from_drives(
     drives: &Drives,
-    slip: &Manifest,
+    manifest: &Manifest,
     to: &Path,
     as_json: bool,
 ) -> anyhow::Result<()> {
     let mut new = create_output(to)?;
-    let is_sealed = slip.pieces.iter().any(|piece| piece.seal.is_some());
+    let is_sealed = manifest.pieces.iter().any(|piece| piece.seal.is_some());
     let keys = match is_sealed {
         true => {
-            let of_minio = Variables::of_process().with_env_file()?.kms_key()?;
+            let minio_key = Variables::from_process().with_env_file()?.kms_key()?;
             Some(
                 drives
                     .master_keys()?
-                    .into_keyring(of_minio.as_ref().map(master_key_of))?,
+                    .into_keyring(minio_key.as_ref().map(master_key_of))?,
             )
         }
         false => None,
     };
     let store = drives.fragments().await?;
-    let source = Source {
+    let source = BlobReader {
         blobs: unobserved_blobs(Arc::clone(&store)),
         store,
         keys,
     };
-    let (written, total) = (new.file.try_clone()?, slip.bytes);
+    let (written, total) = (new.file.try_clone()?, manifest.bytes);
     let _progress = Progress::poll(as_json, move || {
         let done = written.metadata().map_or(0, |file| file.len());
         Position::bytes("reading the backup", done, total)
     });
-    for (number, piece) in slip.pieces.iter().enumerate() {
+    for (number, piece) in manifest.pieces.iter().enumerate() {
         source
             .read(piece, &mut new.file)
             .await
-            .with_context(|| format!("piece {} of {}", number + 1, slip.pieces.len()))?;
+            .with_context(|| format!("piece {} of {}", number + 1, manifest.pieces.len()))?;
     }
     new.finish()
         .with_context(|| format!("can't create {}", to.display()))
@@ -170,13 +170,13 @@ pub(super) fn create_output(to: &Path) -> anyhow::Result<NewFile> {
 }
 
 /// Reads blobs from the drives without metadata.
-struct Source {
+struct BlobReader {
     store: Arc<dyn FragmentStore>,
     blobs: Blobs,
     keys: Option<Keyring>,
 }
 
-impl Source {
+impl BlobReader {
     /// Appends a piece's content to `file`. If the blob has several generations, any readable one
     /// is used.
     async fn read(&self, piece: &ManifestPiece, file: &mut File) -> anyhow::Result<()> {
@@ -186,7 +186,7 @@ impl Source {
             None => piece.len,
             Some(_) => sealed_len(piece.len),
         };
-        let mut why = format!(
+        let mut reason = format!(
             "the available drives have too few fragments of blob {}",
             piece.blob
         );
@@ -197,8 +197,8 @@ impl Source {
             let copied = match &key {
                 None => copy(self.blobs.get(location, 0..piece.len), file).await,
                 Some(key) => {
-                    let whole = 0..piece.len;
-                    let open = Open::range(key, piece.len, &whole, |sealed| {
+                    let range = 0..piece.len;
+                    let open = Open::range(key, piece.len, &range, |sealed| {
                         self.blobs.get(location, sealed)
                     });
                     match open {
@@ -210,13 +210,13 @@ impl Source {
             let len = file.stream_position()? - begin;
             match copied {
                 Ok(()) if len == piece.len => return Ok(()),
-                Ok(()) => why = format!("blob {} returned {len} bytes", piece.blob),
-                Err(error) => why = format!("blob {}: {error:#}", piece.blob),
+                Ok(()) => reason = format!("blob {} returned {len} bytes", piece.blob),
+                Err(error) => reason = format!("blob {}: {error:#}", piece.blob),
             }
             file.set_len(begin)?;
             file.seek(std::io::SeekFrom::Start(begin))?;
         }
-        bail!(why)
+        bail!(reason)
     }
 
     fn key(&self, piece: &ManifestPiece) -> anyhow::Result<Option<DataKey>> {
@@ -238,25 +238,27 @@ impl Source {
 
     /// Returns the blob's locations that have enough fragments, newest generation first.
     async fn locate(&self, blob: BlobId) -> Vec<BlobLocation> {
-        let mut found: BTreeMap<(Region, Generation), Vec<(FragmentIndex, DriveId)>> =
+        let mut matching: BTreeMap<(Region, Generation), Vec<(FragmentIndex, DriveId)>> =
             BTreeMap::new();
         for drive in self.store.drives() {
             // Skip a drive that can't be listed. The others may have enough fragments.
             for id in self.fragments(drive.id, blob).await.unwrap_or_default() {
-                let place = found.entry((id.region, id.generation)).or_default();
-                place.push((id.index, drive.id));
+                let slot = matching.entry((id.region, id.generation)).or_default();
+                slot.push((id.index, drive.id));
             }
         }
         let mut locations = Vec::new();
-        for ((region, generation), fragments) in found {
-            let placed = self.placed(blob, &region, generation, &fragments).await;
-            locations.extend(placed);
+        for ((region, generation), fragments) in matching {
+            let location = self
+                .location_from_header(blob, &region, generation, &fragments)
+                .await;
+            locations.extend(location);
         }
         locations.sort_by_key(|location| std::cmp::Reverse(location.placement.generation));
         locations
     }
 
-    async fn placed(
+    async fn location_from_header(
         &self,
         blob: BlobId,
         region: &Region,
@@ -275,8 +277,8 @@ impl Source {
             };
             let mut drives = vec![None; usize::from(header.layout.width())];
             for (index, drive) in fragments {
-                if let Some(place) = drives.get_mut(usize::from(index.0)) {
-                    *place = Some(*drive);
+                if let Some(slot) = drives.get_mut(usize::from(index.0)) {
+                    *slot = Some(*drive);
                 }
             }
             let placement = Placement {
@@ -297,21 +299,21 @@ impl Source {
     /// Lists a blob's fragments on a drive.
     async fn fragments(&self, drive: DriveId, blob: BlobId) -> anyhow::Result<Vec<FragmentId>> {
         let mut after = just_before(blob)?;
-        let mut found = Vec::new();
+        let mut matching = Vec::new();
         loop {
             let page = self.store.list(drive, Some(&after), PAGE).await?;
             let is_last = page.len() < PAGE;
             for id in page {
                 if id.blob > blob {
-                    return Ok(found);
+                    return Ok(matching);
                 }
                 after = id.clone();
                 if id.blob == blob {
-                    found.push(id);
+                    matching.push(id);
                 }
             }
             if is_last {
-                return Ok(found);
+                return Ok(matching);
             }
         }
     }

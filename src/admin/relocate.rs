@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::config::{METADATA_URL, check_name};
-use crate::start::relocation::{HandedOver, NewNode, Relocation, Step};
+use crate::start::relocation::{NewCluster, NewNode, Relocation, Step};
 use crate::start::{ACCESS_KEY, DataFolder, SECRET_KEY, has_store, root_key_file};
 
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub(crate) struct MoveArgs {
 
 /// The result, as JSON output.
 #[derive(Debug, Default, Serialize)]
-struct Done {
+struct MoveResult {
     /// Number of rows copied; `None` if an earlier attempt had already copied them.
     rows: Option<u64>,
     /// The databases that were moved aside: the destination's previous content, and the source.
@@ -68,28 +68,29 @@ pub(super) async fn run(args: MoveArgs, data: &Path, as_json: bool) -> anyhow::R
         bail!("there is no store in {}", data.display());
     }
     // The lock is held to the end, so that no server starts meanwhile.
-    let data = DataFolder::take(data)?;
+    let data = DataFolder::lock(data)?;
     let rows = Rows::default();
-    let progress = show(rows.clone(), as_json);
-    let done = Mutex::new(Done::default());
-    let handed_over = {
-        let told = |step: Step| {
+    let progress = show_progress(rows.clone(), as_json);
+    let result = Mutex::new(MoveResult::default());
+    let new_cluster = {
+        let on_step = |step: Step| {
             progress.stop();
-            eprint!("{}", words(&step));
-            let mut done = done.lock();
+            eprint!("{}", step_message(&step));
+            let mut result = result.lock();
             match step {
                 Step::Copied(copied) => {
-                    done.rows = Some(copied.rows);
+                    result.rows = Some(copied.rows);
                     let aside = copied.set_aside.iter();
-                    done.set_aside
+                    result
+                        .set_aside
                         .extend(aside.map(|it| it.display().to_string()));
                 }
-                Step::SetAside(name) => done.set_aside.push(name),
-                Step::Chosen | Step::JournalEnded(_) | Step::JournalBegun => {}
+                Step::SetAside(name) => result.set_aside.push(name),
+                Step::Switched | Step::JournalEnded(_) | Step::JournalBegun => {}
             }
             Ok(())
         };
-        let (url, is_out) = match (&args.into, &args.from) {
+        let (url, is_into_postgres) = match (&args.into, &args.from) {
             (Some(url), _) => (url, true),
             (None, Some(url)) => (url, false),
             (None, None) => bail!("give a direction: --into or --from"),
@@ -98,22 +99,22 @@ pub(super) async fn run(args: MoveArgs, data: &Path, as_json: bool) -> anyhow::R
             data: &data,
             url,
             rows,
-            told: &told,
+            on_step: &on_step,
         };
-        match is_out {
+        match is_into_postgres {
             true => relocation.to_postgres(node).await,
             false => relocation.to_data().await.map(|()| None),
         }
     };
     progress.stop();
-    let handed_over = handed_over?;
-    let mut done = done.into_inner();
+    let new_cluster = new_cluster?;
+    let mut result = result.into_inner();
     if as_json {
-        done.node = handed_over.map(view);
-        return out(&format!("{}\n", serde_json::to_string(&done)?));
+        result.node = new_cluster.map(node_view);
+        return out(&format!("{}\n", serde_json::to_string(&result)?));
     }
-    match (handed_over, &args.into) {
-        (Some(node), Some(url)) => out(&cluster(&node, url, data.root())),
+    match (new_cluster, &args.into) {
+        (Some(node), Some(url)) => out(&cluster_instructions(&node, url, data.root())),
         (None, Some(url)) => out(&format!(
             "The metadata is in {url}. Serve the store with that address in {METADATA_URL} or [metadata] \
              url.\n"
@@ -144,14 +145,14 @@ fn new_node(args: &MoveArgs) -> anyhow::Result<Option<NewNode>> {
     }))
 }
 
-fn show(rows: Rows, as_json: bool) -> Progress {
+fn show_progress(rows: Rows, as_json: bool) -> Progress {
     Progress::poll(as_json, move || {
         let (copied, all) = rows.read();
         Position::new("copying rows", copied, all)
     })
 }
 
-fn words(step: &Step) -> String {
+fn step_message(step: &Step) -> String {
     match step {
         Step::Copied(copied) => {
             let rows = format!("{} rows were copied\n", copied.rows);
@@ -165,11 +166,11 @@ fn words(step: &Step) -> String {
                 }
             }
         }
-        Step::Chosen => "the store now uses the new database\n".to_owned(),
-        Step::JournalEnded(untold) if untold.is_empty() => String::new(),
-        Step::JournalEnded(untold) => format!(
+        Step::Switched => "the store now uses the new database\n".to_owned(),
+        Step::JournalEnded(failures) if failures.is_empty() => String::new(),
+        Step::JournalEnded(failures) => format!(
             "these drives still have an old metadata journal, which must not be restored: {}\n",
-            untold.join("; ")
+            failures.join("; ")
         ),
         Step::JournalBegun => "the metadata journal is on the drives again\n".to_owned(),
         Step::SetAside(name) => {
@@ -178,7 +179,7 @@ fn words(step: &Step) -> String {
     }
 }
 
-fn view(it: HandedOver) -> NodeView {
+fn node_view(it: NewCluster) -> NodeView {
     NodeView {
         name: it.node.name,
         zone: it.node.zone,
@@ -190,8 +191,8 @@ fn view(it: HandedOver) -> NodeView {
 }
 
 /// Returns instructions for configuring each process of the new cluster.
-fn cluster(it: &HandedOver, url: &PostgresUrl, data: &Path) -> String {
-    let HandedOver {
+fn cluster_instructions(it: &NewCluster, url: &PostgresUrl, data: &Path) -> String {
+    let NewCluster {
         region,
         node,
         drives,
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn what_is_said_of_a_node_is_its_configuration() {
         let folder = tempfile::tempdir().unwrap();
-        let handed_over = HandedOver {
+        let new_cluster = NewCluster {
             region: Region::parse("eu-west-1").unwrap(),
             node: StorageNode {
                 name: "n1".to_owned(),
@@ -262,7 +263,7 @@ mod tests {
             shared_disk: true,
         };
         let url: PostgresUrl = "postgres://me:s3cret@db/h".parse().unwrap();
-        let text = cluster(&handed_over, &url, folder.path());
+        let text = cluster_instructions(&new_cluster, &url, folder.path());
         assert!(!text.contains("s3cret"), "{text}");
         let begin = text.find("[cluster]").unwrap();
         let end = text.find("\nFor each").unwrap();
@@ -272,8 +273,8 @@ mod tests {
         assert!(warnings.is_empty(), "{warnings:?}");
         let own = config.storage_node;
         assert_eq!((own.node, own.zone), ("n1".to_owned(), "rack-1".to_owned()));
-        assert_eq!(own.drives, handed_over.drives);
+        assert_eq!(own.drives, new_cluster.drives);
         assert_eq!((own.listen.port(), own.shared_disk), (9300, true));
-        assert_eq!(config.cluster.region, Some(handed_over.region));
+        assert_eq!(config.cluster.region, Some(new_cluster.region));
     }
 }

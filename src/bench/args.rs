@@ -255,7 +255,7 @@ fn mix(text: &str) -> Result<Mix, String> {
             .ok()
             .filter(|&value| value <= 1_000_000)
             .ok_or_else(|| format!("`{value}` is not a valid share"))?;
-        let place = match name {
+        let slot = match name {
             "get" => &mut mix.get,
             "head" => &mut mix.head,
             "put" => &mut mix.put,
@@ -265,7 +265,7 @@ fn mix(text: &str) -> Result<Mix, String> {
         if !named.insert(name) {
             return Err(format!("`{name}` is given twice"));
         }
-        *place = value;
+        *slot = value;
     }
     if mix == Mix::default() {
         return Err("at least one share must be greater than 0".to_owned());

@@ -63,13 +63,13 @@ pub(crate) struct Call<'a> {
     pub(crate) query: String,
     /// The first and last byte to request.
     pub(crate) range: Option<(u64, u64)>,
-    pub(crate) body: Outgoing,
+    pub(crate) body: RequestBody,
     /// The body's SHA-256, if the signature covers it.
     pub(crate) body_sha256: Option<String>,
 }
 
 /// A request's body.
-pub(crate) type Outgoing = Either<Full<Bytes>, ContentBody>;
+pub(crate) type RequestBody = Either<Full<Bytes>, ContentBody>;
 
 /// Why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -83,10 +83,10 @@ pub(crate) enum Failure {
     },
     /// The response had incorrect content.
     #[error("{0}")]
-    Wrong(String),
+    WrongResponse(String),
     /// There was no response, or an incomplete one.
     #[error("{0}")]
-    NoAnswer(String),
+    NoResponse(String),
 }
 
 impl Failure {
@@ -94,8 +94,8 @@ impl Failure {
     pub(crate) fn code(&self) -> &str {
         match self {
             Self::Refused { code, .. } => code,
-            Self::Wrong(_) => WRONG,
-            Self::NoAnswer(_) => "(no answer)",
+            Self::WrongResponse(_) => WRONG_RESPONSE,
+            Self::NoResponse(_) => "(no answer)",
         }
     }
 }
@@ -105,7 +105,7 @@ pub(crate) struct Connection {
     endpoint: Arc<Endpoint>,
     /// Rate limit in bytes per second, or `None` for no limit.
     rate: Option<NonZeroU64>,
-    sender: Option<http1::SendRequest<Outgoing>>,
+    sender: Option<http1::SendRequest<RequestBody>>,
 }
 
 /// Returns a TLS configuration that trusts the authority in `HOLDFAST_CA_FILE`, which a cluster's
@@ -177,7 +177,7 @@ impl Endpoint {
         }
     }
 
-    fn request(&self, mut call: Call<'_>) -> Result<Request<Outgoing>, Failure> {
+    fn request(&self, mut call: Call<'_>) -> Result<Request<RequestBody>, Failure> {
         let path = self.path(call.key);
         let mut more_headers = Vec::new();
         if let (Either::Right(body), PayloadSigning::Trailer) = (&mut call.body, self.payload) {
@@ -217,7 +217,7 @@ impl Endpoint {
             request = request.header(RANGE, format!("bytes={first}-{last}"));
         }
         let invalid = |error: &dyn std::fmt::Display| {
-            Failure::Wrong(format!("can't build the request: {error}"))
+            Failure::WrongResponse(format!("can't build the request: {error}"))
         };
         let mut request = request.body(call.body).map_err(|error| invalid(&error))?;
         let signing = Signing {
@@ -281,19 +281,19 @@ impl Connection {
     ) -> Result<Response<Incoming>, Failure> {
         let request = self.endpoint.request(call)?;
         let mut sender = self.sender().await?;
-        let answer = sender.send_request(request).await;
-        let answer = answer.map_err(|error| no_answer(&error))?;
-        if answer.status() == expected {
+        let response = sender.send_request(request).await;
+        let response = response.map_err(|error| no_response(&error))?;
+        if response.status() == expected {
             self.sender = Some(sender);
-            return Ok(answer);
+            return Ok(response);
         }
         // Drop the connection, because the server may have responded before reading the entire
         // body.
-        Err(refusal(answer).await)
+        Err(refusal(response).await)
     }
 
     /// Takes the open connection, or opens a new one. Only a successful exchange puts it back.
-    async fn sender(&mut self) -> Result<http1::SendRequest<Outgoing>, Failure> {
+    async fn sender(&mut self) -> Result<http1::SendRequest<RequestBody>, Failure> {
         if let Some(mut sender) = self.sender.take()
             && sender.ready().await.is_ok()
         {
@@ -301,12 +301,12 @@ impl Connection {
         }
         let stream = self.endpoint.wire.connect(&self.endpoint.address).await;
         let mut stream =
-            stream.map_err(|error| Failure::NoAnswer(format!("can't connect: {error}")))?;
+            stream.map_err(|error| Failure::NoResponse(format!("can't connect: {error}")))?;
         if let Some(rate) = self.rate {
             stream = Box::new(Throttled::new(stream, rate));
         }
         let opened = holdfast_net::client::open(stream, &http1::Builder::new()).await;
-        Ok(opened.map_err(|error| no_answer(&error))?.0)
+        Ok(opened.map_err(|error| no_response(&error))?.0)
     }
 
     /// Drops the connection, because any data still in flight belongs to a failed operation.
@@ -316,13 +316,13 @@ impl Connection {
 }
 
 /// Reads a small response body.
-pub(crate) async fn small_body(answer: Response<Incoming>) -> Result<Bytes, Failure> {
-    match Limited::new(answer.into_body(), MAX_SMALL_BODY_LEN)
+pub(crate) async fn small_body(response: Response<Incoming>) -> Result<Bytes, Failure> {
+    match Limited::new(response.into_body(), MAX_SMALL_BODY_LEN)
         .collect()
         .await
     {
         Ok(body) => Ok(body.to_bytes()),
-        Err(error) => Err(Failure::NoAnswer(format!(
+        Err(error) => Err(Failure::NoResponse(format!(
             "the response was interrupted: {error}"
         ))),
     }
@@ -334,14 +334,14 @@ pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     rest.split_once(&format!("</{name}>")).map(|(text, _)| text)
 }
 
-pub(crate) fn no_answer(error: &hyper::Error) -> Failure {
+pub(crate) fn no_response(error: &hyper::Error) -> Failure {
     let cause = std::error::Error::source(error).map(|cause| format!(": {cause}"));
-    Failure::NoAnswer(format!("{error}{}", cause.unwrap_or_default()))
+    Failure::NoResponse(format!("{error}{}", cause.unwrap_or_default()))
 }
 
-async fn refusal(answer: Response<Incoming>) -> Failure {
-    let status = answer.status();
-    let body = tokio::time::timeout(REFUSAL_DEADLINE, small_body(answer)).await;
+async fn refusal(response: Response<Incoming>) -> Failure {
+    let status = response.status();
+    let body = tokio::time::timeout(REFUSAL_DEADLINE, small_body(response)).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
     let xml = String::from_utf8_lossy(&body);
     Failure::Refused {
@@ -355,7 +355,7 @@ async fn refusal(answer: Response<Incoming>) -> Failure {
 }
 
 /// The code under which incorrect responses are counted.
-pub(crate) const WRONG: &str = "(wrong answer)";
+pub(crate) const WRONG_RESPONSE: &str = "(wrong answer)";
 /// Large enough for a page of 1,000 encoded keys of 1,024 bytes.
 const MAX_SMALL_BODY_LEN: usize = 8 << 20;
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(5);

@@ -38,13 +38,13 @@ impl Pattern {
     pub(crate) fn object(&self, key: &str, len: u64) -> Content {
         let digest = Sha256::digest(key.as_bytes());
         let fingerprint: [u8; 8] = digest[..8].try_into().expect("a SHA-256 has 32 bytes");
-        let mut stamp = [0; STAMP_LEN];
-        stamp[..16].copy_from_slice(MAGIC);
-        stamp[16..24].copy_from_slice(&len.to_le_bytes());
-        stamp[24..].copy_from_slice(&fingerprint);
+        let mut header = [0; HEADER_LEN];
+        header[..16].copy_from_slice(MAGIC);
+        header[16..24].copy_from_slice(&len.to_le_bytes());
+        header[24..].copy_from_slice(&fingerprint);
         Content {
             pattern: self.0.clone(),
-            stamp: Arc::new(stamp),
+            header: Arc::new(header),
             begins_at: u64::from_le_bytes(fingerprint) % PATTERN_LEN as u64,
             len,
         }
@@ -55,7 +55,7 @@ impl Pattern {
 #[derive(Debug, Clone)]
 pub(crate) struct Content {
     pattern: Bytes,
-    stamp: Arc<[u8; STAMP_LEN]>,
+    header: Arc<[u8; HEADER_LEN]>,
     /// The offset in the pattern that corresponds to byte 0 of the object.
     begins_at: u64,
     len: u64,
@@ -88,9 +88,9 @@ impl Content {
             return None;
         }
         let wanted = usize::try_from(rest.end - rest.start).unwrap_or(usize::MAX);
-        let piece = if rest.start < STAMP_LEN as u64 {
+        let piece = if rest.start < HEADER_LEN as u64 {
             let from = rest.start as usize;
-            Bytes::copy_from_slice(&self.stamp[from..STAMP_LEN.min(from.saturating_add(wanted))])
+            Bytes::copy_from_slice(&self.header[from..HEADER_LEN.min(from.saturating_add(wanted))])
         } else {
             let from = ((self.begins_at + rest.start) % PATTERN_LEN as u64) as usize;
             let len = wanted.min(PIECE_LEN).min(PATTERN_LEN - from);
@@ -228,7 +228,7 @@ const PATTERN_LEN: usize = 4_194_319;
 const PIECE_LEN: usize = 256 << 10;
 /// The chunk size of botocore.
 const CHUNK_LEN: u64 = 1 << 20;
-const STAMP_LEN: usize = 32;
+const HEADER_LEN: usize = 32;
 const MAGIC: &[u8; 16] = b"holdfast-bench-1";
 /// Must not change, because one run checks the objects of an earlier run.
 const PATTERN_SEED: u64 = 0x686f_6c64_6661_7374;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::connection::{Connection, Endpoint, Failure};
 use super::content::Pattern;
 use super::objects::{Chooser, Objects};
-use super::operation::Operator;
+use super::operation::Executor;
 use super::progress;
 use super::stats::Stats;
 
@@ -33,13 +33,13 @@ pub(crate) struct Load {
     pub(crate) stream_rate: Option<NonZeroU64>,
     /// How long each download is paused.
     pub(crate) pause: Option<Duration>,
-    pub(crate) until: Until,
+    pub(crate) until: StopCondition,
     pub(crate) counters: Counters,
 }
 
 /// When to stop.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Until {
+pub(crate) struct StopCondition {
     pub(crate) count: Option<u64>,
     pub(crate) duration: Option<Duration>,
 }
@@ -58,7 +58,7 @@ pub(crate) struct Counters {
 pub(crate) struct Outcome {
     pub(crate) stats: Stats,
     /// The time from the first request to the last response.
-    pub(crate) took: Duration,
+    pub(crate) elapsed: Duration,
     /// How many object numbers may have been used.
     pub(crate) used: u64,
 }
@@ -81,24 +81,28 @@ impl Load {
                     Some(ended) => stats.merge(ended.context("a worker ended early")?),
                     None => break,
                 },
-                told = tokio::signal::ctrl_c(), if !interrupted => {
-                    told.context("can't listen for Ctrl-C")?;
+                signal = tokio::signal::ctrl_c(), if !interrupted => {
+                    signal.context("can't listen for Ctrl-C")?;
                     interrupted = true;
                     load.counters.stopped.store(true, Ordering::Relaxed);
                 }
             }
         }
-        let took = began.elapsed();
+        let elapsed = began.elapsed();
         progress.stop();
         let begun = load.counters.begun.load(Ordering::Relaxed);
         let begun = load.until.count.map_or(begun, |count| begun.min(count));
         let used = load.chooser.used(begun, &load.objects);
-        Ok(Outcome { stats, took, used })
+        Ok(Outcome {
+            stats,
+            elapsed,
+            used,
+        })
     }
 
     async fn work(self: Arc<Self>, began: Instant) -> Stats {
         let mut stats = Stats::default();
-        let mut operator = Operator {
+        let mut executor = Executor {
             connection: Connection::new(Arc::clone(&self.endpoint), self.stream_rate),
             pattern: &self.pattern,
             objects: &self.objects,
@@ -110,9 +114,11 @@ impl Load {
         while let Some(number) = self.next(began) {
             let step = self.chooser.choose(number, &self.objects, self.range_len);
             let start = self.wait_until_due(number, began).await;
-            let done = timeout(self.deadline(), operator.carry_out(step, &mut stats)).await;
+            let done = timeout(self.deadline(), executor.execute(step, &mut stats)).await;
             let done = done.unwrap_or_else(|_| {
-                Err(Failure::NoAnswer("not done before the deadline".to_owned()))
+                Err(Failure::NoResponse(
+                    "not done before the deadline".to_owned(),
+                ))
             });
             self.chooser.done(step, done.is_ok());
             match done {
@@ -123,7 +129,7 @@ impl Load {
                 }
                 Err(failure) => {
                     stats.record_failure(step.kind(), &failure);
-                    operator.connection.close();
+                    executor.connection.close();
                     self.failed();
                     tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
                 }
@@ -174,7 +180,8 @@ impl Load {
     /// Counts a failure, and stops a run in which no operation succeeds.
     fn failed(&self) {
         let failed = self.counters.failed.fetch_add(1, Ordering::Relaxed) + 1;
-        if failed >= HOPELESS && self.counters.done.load(Ordering::Relaxed) == 0 {
+        if failed >= MAX_FAILURES_WITHOUT_SUCCESS && self.counters.done.load(Ordering::Relaxed) == 0
+        {
             self.counters.stopped.store(true, Ordering::Relaxed);
         }
     }
@@ -185,4 +192,4 @@ const OPERATION_DEADLINE: Duration = Duration::from_secs(600);
 /// Avoids sending a hundred thousand requests per second to an endpoint that is down.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// Number of failures without any success after which a run stops.
-const HOPELESS: u64 = 100;
+const MAX_FAILURES_WITHOUT_SUCCESS: u64 = 100;

@@ -47,7 +47,7 @@ pub(crate) enum Chooser {
 /// The objects of a mixed workload that no operation is using.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    at_rest: Vec<u64>,
+    idle: Vec<u64>,
     /// The number of the next new object.
     next: u64,
 }
@@ -86,7 +86,7 @@ impl Chooser {
             Workload::Mixed => Self::Mixed(
                 mix,
                 Mutex::new(Pool {
-                    at_rest: (0..objects).collect(),
+                    idle: (0..objects).collect(),
                     next: objects,
                 }),
             ),
@@ -98,18 +98,18 @@ impl Chooser {
     pub(crate) fn choose(&self, number: u64, objects: &Objects, range_len: u64) -> Step {
         let mut random = number;
         let random = split_mix(&mut random);
-        let turn = number % objects.count;
+        let in_rotation = number % objects.count;
         match self {
             Self::One(Workload::Put) => Step::Put(number),
             Self::One(Workload::Multipart) => Step::Multipart(number),
             Self::One(Workload::Delete) => Step::Delete(number),
-            Self::One(Workload::Head) => Step::Head(turn),
+            Self::One(Workload::Head) => Step::Head(in_rotation),
             Self::One(Workload::List) => Step::List(random % objects.count),
             Self::One(Workload::Range) => {
-                let room = objects.object(turn).len.saturating_sub(range_len);
-                Step::Range(turn, random % (room + 1))
+                let max_offset = objects.object(in_rotation).len.saturating_sub(range_len);
+                Step::Range(in_rotation, random % (max_offset + 1))
             }
-            Self::One(Workload::Get | Workload::Mixed) => Step::Get(turn),
+            Self::One(Workload::Get | Workload::Mixed) => Step::Get(in_rotation),
             Self::Mixed(mix, pool) => {
                 let mut pool = pool.lock();
                 pool.choose(*mix, random)
@@ -118,17 +118,17 @@ impl Chooser {
     }
 
     /// Returns a finished operation's object to the pool, if the object still exists.
-    pub(crate) fn done(&self, step: Step, went_well: bool) {
+    pub(crate) fn done(&self, step: Step, succeeded: bool) {
         let Self::Mixed(_, pool) = self else {
             return;
         };
         let number = match step {
             Step::Get(number) | Step::Head(number) => number,
-            Step::Put(number) if went_well => number,
+            Step::Put(number) if succeeded => number,
             _ => return,
         };
         let mut pool = pool.lock();
-        pool.at_rest.push(number);
+        pool.idle.push(number);
     }
 
     /// Returns how many object numbers may have been used by a run that started `operations`
@@ -146,17 +146,17 @@ impl Pool {
     /// Returns a step of the kind that `random` selects, or a put if no object is available.
     fn choose(&mut self, mix: Mix, random: u64) -> Step {
         let [get, head, put, delete] = [mix.get, mix.head, mix.put, mix.delete].map(u64::from);
-        let fell_on = (random >> 32) % (get + head + put + delete);
-        if (get + head..get + head + put).contains(&fell_on) || self.at_rest.is_empty() {
+        let draw = (random >> 32) % (get + head + put + delete);
+        if (get + head..get + head + put).contains(&draw) || self.idle.is_empty() {
             let number = self.next;
             self.next += 1;
             return Step::Put(number);
         }
-        let place = (random & 0xffff_ffff) % self.at_rest.len() as u64;
-        let number = self.at_rest.swap_remove(place as usize);
-        if fell_on < get {
+        let index = (random & 0xffff_ffff) % self.idle.len() as u64;
+        let number = self.idle.swap_remove(index as usize);
+        if draw < get {
             Step::Get(number)
-        } else if fell_on < get + head {
+        } else if draw < get + head {
             Step::Head(number)
         } else {
             Step::Delete(number)

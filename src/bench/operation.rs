@@ -9,14 +9,14 @@ use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
 
 use super::connection::{
-    Call, Connection, Failure, PayloadSigning, element, no_answer, small_body,
+    Call, Connection, Failure, PayloadSigning, element, no_response, small_body,
 };
 use super::content::{Content, Pattern};
 use super::objects::{Object, Objects, Step};
 use super::stats::{Kind, Stats};
 
 /// Executes steps over one connection.
-pub(crate) struct Operator<'a> {
+pub(crate) struct Executor<'a> {
     pub(crate) connection: Connection,
     pub(crate) pattern: &'a Pattern,
     pub(crate) objects: &'a Objects,
@@ -41,14 +41,10 @@ impl Step {
     }
 }
 
-impl Operator<'_> {
+impl Executor<'_> {
     /// Executes `step` and returns the number of object bytes transferred. Requests within the step
     /// are recorded in `stats`, but the step itself is not.
-    pub(crate) async fn carry_out(
-        &mut self,
-        step: Step,
-        stats: &mut Stats,
-    ) -> Result<u64, Failure> {
+    pub(crate) async fn execute(&mut self, step: Step, stats: &mut Stats) -> Result<u64, Failure> {
         match step {
             Step::Put(number) => self.put(&self.objects.object(number)).await,
             Step::Get(number) => self.get(&self.objects.object(number)).await,
@@ -62,22 +58,22 @@ impl Operator<'_> {
 
     async fn put(&mut self, object: &Object) -> Result<u64, Failure> {
         let content = self.pattern.object(&object.key, object.len);
-        let call = self.sending(
+        let call = self.with_body(
             Call::new(Method::PUT, Some(&object.key)),
             &content,
             0..object.len,
         );
-        let answer = self.connection.send(call, StatusCode::OK).await?;
-        small_body(answer).await?;
+        let response = self.connection.send(call, StatusCode::OK).await?;
+        small_body(response).await?;
         Ok(object.len)
     }
 
     async fn get(&mut self, object: &Object) -> Result<u64, Failure> {
         let content = self.pattern.object(&object.key, object.len);
         let call = Call::new(Method::GET, Some(&object.key));
-        let answer = self.connection.send(call, StatusCode::OK).await?;
+        let response = self.connection.send(call, StatusCode::OK).await?;
         self.pause().await;
-        check_body(answer, &object.key, &content, 0..object.len).await?;
+        check_body(response, &object.key, &content, 0..object.len).await?;
         Ok(object.len)
     }
 
@@ -85,12 +81,12 @@ impl Operator<'_> {
         let content = self.pattern.object(&object.key, object.len);
         let mut call = Call::new(Method::GET, Some(&object.key));
         call.range = Some((from, from + self.range_len - 1));
-        let answer = self
+        let response = self
             .connection
             .send(call, StatusCode::PARTIAL_CONTENT)
             .await?;
         self.pause().await;
-        check_body(answer, &object.key, &content, from..from + self.range_len).await?;
+        check_body(response, &object.key, &content, from..from + self.range_len).await?;
         Ok(self.range_len)
     }
 
@@ -103,12 +99,12 @@ impl Operator<'_> {
 
     async fn head(&mut self, object: &Object) -> Result<u64, Failure> {
         let call = Call::new(Method::HEAD, Some(&object.key));
-        let answer = self.connection.send(call, StatusCode::OK).await?;
-        let len = answer.headers().get(CONTENT_LENGTH);
+        let response = self.connection.send(call, StatusCode::OK).await?;
+        let len = response.headers().get(CONTENT_LENGTH);
         let len = len.and_then(|len| len.to_str().ok()?.parse().ok());
         if len != Some(object.len) {
             let (key, expected) = (&object.key, object.len);
-            return Err(Failure::Wrong(format!(
+            return Err(Failure::WrongResponse(format!(
                 "{key} has {len:?} bytes instead of {expected}"
             )));
         }
@@ -117,8 +113,8 @@ impl Operator<'_> {
 
     async fn delete(&mut self, object: &Object) -> Result<u64, Failure> {
         let call = Call::new(Method::DELETE, Some(&object.key));
-        let answer = self.connection.send(call, StatusCode::NO_CONTENT).await?;
-        small_body(answer).await?;
+        let response = self.connection.send(call, StatusCode::NO_CONTENT).await?;
+        small_body(response).await?;
         Ok(0)
     }
 
@@ -132,13 +128,13 @@ impl Operator<'_> {
             encode(&object.key)
         );
         let call = Call::new(Method::GET, None).query(query);
-        let answer = self.connection.send(call, StatusCode::OK).await?;
-        let page = small_body(answer).await?;
-        let follow = self.objects.count - 1 - number;
+        let response = self.connection.send(call, StatusCode::OK).await?;
+        let page = small_body(response).await?;
+        let keys_after = self.objects.count - 1 - number;
         let next = self.objects.object(number + 1);
         check_page(
             &String::from_utf8_lossy(&page),
-            follow.min(self.page),
+            keys_after.min(self.page),
             self.page,
             &next.key,
         )?;
@@ -149,11 +145,11 @@ impl Operator<'_> {
     /// aborted.
     async fn multipart(&mut self, object: &Object, stats: &mut Stats) -> Result<u64, Failure> {
         let call = Call::new(Method::POST, Some(&object.key)).query("uploads=".to_owned());
-        let answer = self.connection.send(call, StatusCode::OK).await?;
-        let body = small_body(answer).await?;
+        let response = self.connection.send(call, StatusCode::OK).await?;
+        let body = small_body(response).await?;
         let upload = element(&String::from_utf8_lossy(&body), "UploadId")
             .map(encode)
-            .ok_or_else(|| Failure::Wrong("an upload without an id".to_owned()))?;
+            .ok_or_else(|| Failure::WrongResponse("an upload without an id".to_owned()))?;
         let done = self.parts_and_complete(object, &upload, stats).await;
         if done.is_err() {
             self.connection.close();
@@ -184,16 +180,16 @@ impl Operator<'_> {
             let began = Instant::now();
             let query = format!("partNumber={number}&uploadId={upload}");
             let call = Call::new(Method::PUT, Some(&object.key)).query(query);
-            let call = self.sending(call, &content, from..to);
-            let answer = self.connection.send(call, StatusCode::OK).await?;
-            let etag = answer
+            let call = self.with_body(call, &content, from..to);
+            let response = self.connection.send(call, StatusCode::OK).await?;
+            let etag = response
                 .headers()
                 .get(ETAG)
                 .and_then(|etag| etag.to_str().ok());
             let etag = etag
                 .map(str::to_owned)
-                .ok_or_else(|| Failure::Wrong("a part without an ETag".to_owned()))?;
-            small_body(answer).await?;
+                .ok_or_else(|| Failure::WrongResponse("a part without an ETag".to_owned()))?;
+            small_body(response).await?;
             stats.record(Kind::Part, began.elapsed(), to - from);
             list.push_str(&format!(
                 "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"
@@ -205,8 +201,8 @@ impl Operator<'_> {
         let call = Call::new(Method::POST, Some(&object.key))
             .query(format!("uploadId={upload}"))
             .text(list);
-        let answer = self.connection.send(call, StatusCode::OK).await?;
-        let body = small_body(answer).await?;
+        let response = self.connection.send(call, StatusCode::OK).await?;
+        let body = small_body(response).await?;
         let xml = String::from_utf8_lossy(&body);
         // S3 may send status 200 and then report an error in the body.
         if element(&xml, "ETag").is_none() {
@@ -216,14 +212,14 @@ impl Operator<'_> {
                     code: code.to_owned(),
                     message: element(&xml, "Message").unwrap_or_default().to_owned(),
                 },
-                None => Failure::Wrong("a completed upload without an ETag".to_owned()),
+                None => Failure::WrongResponse("a completed upload without an ETag".to_owned()),
             });
         }
         Ok(object.len)
     }
 
     /// Returns `call` with the bytes in `range` as its body.
-    fn sending<'c>(
+    fn with_body<'c>(
         &self,
         call: Call<'c>,
         content: &Content,
@@ -241,16 +237,16 @@ impl Operator<'_> {
 }
 
 async fn check_body(
-    answer: Response<Incoming>,
+    response: Response<Incoming>,
     key: &str,
     content: &Content,
     range: std::ops::Range<u64>,
 ) -> Result<(), Failure> {
-    let wrong = |what: String| Failure::Wrong(format!("{key}: {what}"));
+    let wrong = |what: String| Failure::WrongResponse(format!("{key}: {what}"));
     let mut check = content.check(range);
-    let mut body = answer.into_body();
+    let mut body = response.into_body();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| no_answer(&error))?;
+        let frame = frame.map_err(|error| no_response(&error))?;
         if let Some(data) = frame.data_ref() {
             check.next(data).map_err(wrong)?;
         }
@@ -263,15 +259,15 @@ async fn check_body(
 fn check_page(page: &str, at_least: u64, at_most: u64, first: &str) -> Result<(), Failure> {
     let keys = page.matches("<Key>").count() as u64;
     if !page.trim_end().ends_with("</ListBucketResult>") {
-        return Err(Failure::Wrong("a truncated page".to_owned()));
+        return Err(Failure::WrongResponse("a truncated page".to_owned()));
     }
     if keys < at_least || keys > at_most {
-        return Err(Failure::Wrong(format!(
+        return Err(Failure::WrongResponse(format!(
             "a page of {keys} keys instead of {at_least}"
         )));
     }
     match element(page, "Key") {
-        Some(key) if at_least > 0 && key != first => Err(Failure::Wrong(format!(
+        Some(key) if at_least > 0 && key != first => Err(Failure::WrongResponse(format!(
             "a page that begins with {key} instead of {first}"
         ))),
         _ => Ok(()),

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use holdfast_admin_cli::text::progress::{Position, Progress, Unit};
 
-use super::load::{Load, Until};
+use super::load::{Load, StopCondition};
 
 pub(super) fn show(name: &'static str, load: Arc<Load>, began: Instant, json: bool) -> Progress {
-    let mut before = Seen::default();
+    let mut before = Sample::default();
     Progress::poll(json, move || {
-        let now = Seen {
+        let now = Sample {
             after: began.elapsed(),
             done: load.counters.done.load(Ordering::Relaxed),
             bytes: load.counters.bytes.load(Ordering::Relaxed),
@@ -28,14 +28,14 @@ pub(super) fn show(name: &'static str, load: Arc<Load>, began: Instant, json: bo
 
 /// The counters at one moment.
 #[derive(Debug, Clone, Copy, Default)]
-struct Seen {
+struct Sample {
     after: Duration,
     done: u64,
     bytes: u64,
     failed: u64,
 }
 
-fn rates(before: Seen, now: Seen) -> String {
+fn rates(before: Sample, now: Sample) -> String {
     let seconds = (now.after - before.after).as_secs_f64().max(1e-9);
     let rate = (now.done - before.done) as f64 / seconds;
     let mb_rate = (now.bytes - before.bytes) as f64 / seconds / 1e6;
@@ -50,7 +50,7 @@ fn rates(before: Seen, now: Seen) -> String {
 }
 
 /// Returns the fraction done, by count or by time, whichever limit is nearer.
-fn share_done(now: Seen, until: Until) -> Option<f64> {
+fn share_done(now: Sample, until: StopCondition) -> Option<f64> {
     let by_count = until
         .count
         .map(|count| (now.done + now.failed) as f64 / count.max(1) as f64);
@@ -71,8 +71,8 @@ const STEPS: u64 = 1_000_000;
 mod tests {
     use super::*;
 
-    fn seen(secs: u64, done: u64, bytes: u64, failed: u64) -> Seen {
-        Seen {
+    fn seen(secs: u64, done: u64, bytes: u64, failed: u64) -> Sample {
+        Sample {
             after: Duration::from_secs(secs),
             done,
             bytes,
@@ -90,12 +90,12 @@ mod tests {
             rates(seen(4, 200, 0, 0), seen(5, 250, 0, 3)),
             "250 done, 50 op/s, 3 FAILED"
         );
-        assert_eq!(rates(Seen::default(), seen(1, 0, 0, 0)), "0 done, 0 op/s");
+        assert_eq!(rates(Sample::default(), seen(1, 0, 0, 0)), "0 done, 0 op/s");
     }
 
     #[test]
     fn the_nearer_end_counts() {
-        let both = Until {
+        let both = StopCondition {
             count: Some(100),
             duration: Some(Duration::from_secs(10)),
         };

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::load::Outcome;
 use super::server_process::Usage;
-use super::stats::{Done, Kind, Stats};
+use super::stats::{Kind, Stats, Successes};
 
 /// The parameters of a run.
 #[derive(Debug, Clone, Serialize)]
@@ -88,9 +88,10 @@ impl Report {
         server: Option<Usage>,
     ) -> Self {
         let stats = &outcome.stats;
-        let seconds = outcome.took.as_secs_f64();
+        let seconds = outcome.elapsed.as_secs_f64();
         let by_operation = stats.kinds.iter();
-        let by_operation = by_operation.map(|(kind, done)| (kind.name(), figures(done, seconds)));
+        let by_operation =
+            by_operation.map(|(kind, successes)| (kind.name(), figures(successes, seconds)));
         Self {
             run,
             seconds,
@@ -196,14 +197,14 @@ impl ServerFigures {
     }
 }
 
-fn figures(done: &Done, seconds: f64) -> Figures {
-    let latency = &done.latency;
+fn figures(successes: &Successes, seconds: f64) -> Figures {
+    let latency = &successes.latency;
     let per_second = |amount: u64| amount as f64 / seconds.max(1e-9);
     Figures {
         count: latency.count(),
-        bytes: done.bytes,
+        bytes: successes.bytes,
         per_second: per_second(latency.count()),
-        mb_per_second: per_second(done.bytes) / 1e6,
+        mb_per_second: per_second(successes.bytes) / 1e6,
         latency_ms: Latency {
             min: ms(latency.min_us()),
             mean: ms(latency.mean_us()),
@@ -222,7 +223,7 @@ fn ms(us: u64) -> f64 {
 
 fn failure_lines(stats: &Stats) -> Vec<FailureLine> {
     let lines = stats.failures.iter();
-    let line = |((kind, code), failed): (&(Kind, String), &super::stats::Failed)| FailureLine {
+    let line = |((kind, code), failed): (&(Kind, String), &super::stats::Failures)| FailureLine {
         operation: kind.name(),
         code: code.clone(),
         count: failed.count,
@@ -277,7 +278,7 @@ mod tests {
         };
         let outcome = Outcome {
             stats,
-            took: Duration::from_secs(2),
+            elapsed: Duration::from_secs(2),
             used: 4,
         };
         Report::new(run, &outcome, 0.5, Some(usage))

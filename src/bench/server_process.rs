@@ -9,11 +9,11 @@ use serde::Serialize;
 
 /// The server's processes, and their usage before the run.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct UsageMeter {
     processes: Vec<Process>,
     before: ResourceCounters,
     /// Whether the memory peak could be reset, so that it covers only this run.
-    peak_is_ours: bool,
+    is_peak_reset: bool,
 }
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(crate) struct Usage {
     pub(crate) written_bytes: Option<u64>,
 }
 
-impl Watch {
+impl UsageMeter {
     /// Starts measuring `pids`. Returns `None` if there are none.
     pub(crate) fn begin(pids: &[u32]) -> anyhow::Result<Option<Self>> {
         if pids.is_empty() {
@@ -53,18 +53,18 @@ impl Watch {
                 folder: PathBuf::from(format!("/proc/{pid}")),
             })
             .collect();
-        let before = taken_by(&processes)?;
-        let peak_is_ours = processes.iter().all(Process::forget_peak);
+        let before = total_usage(&processes)?;
+        let is_peak_reset = processes.iter().all(Process::reset_peak);
         Ok(Some(Self {
             processes,
             before,
-            peak_is_ours,
+            is_peak_reset,
         }))
     }
 
     /// Returns the usage since the measurement started.
     pub(crate) fn end(&self) -> anyhow::Result<Usage> {
-        let now = taken_by(&self.processes)?;
+        let now = total_usage(&self.processes)?;
         let mut peak_rss_bytes = 0;
         for process in &self.processes {
             peak_rss_bytes += process.peak_rss_bytes()?;
@@ -73,7 +73,7 @@ impl Watch {
         Ok(Usage {
             cpu_seconds: ticks as f64 / TICKS_PER_SECOND,
             peak_rss_bytes,
-            peak_is_of_this_run: self.peak_is_ours,
+            peak_is_of_this_run: self.is_peak_reset,
             written_bytes: match (now.written_bytes, self.before.written_bytes) {
                 (Some(now), Some(before)) => Some(now.saturating_sub(before)),
                 _ => None,
@@ -82,7 +82,7 @@ impl Watch {
     }
 }
 
-fn taken_by(processes: &[Process]) -> anyhow::Result<ResourceCounters> {
+fn total_usage(processes: &[Process]) -> anyhow::Result<ResourceCounters> {
     let mut sum = ResourceCounters {
         cpu_ticks: 0,
         written_bytes: Some(0),
@@ -116,7 +116,7 @@ impl Process {
     }
 
     /// Resets the peak resident memory to the current value.
-    fn forget_peak(&self) -> bool {
+    fn reset_peak(&self) -> bool {
         fs::write(self.folder.join("clear_refs"), "5").is_ok()
     }
 
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn what_a_process_takes_is_counted_from_the_beginning() {
-        let watch = Watch::begin(&[std::process::id()]).unwrap().unwrap();
+        let watch = UsageMeter::begin(&[std::process::id()]).unwrap().unwrap();
         let began = std::time::Instant::now();
         let mut spun = 0_u64;
         while began.elapsed().as_millis() < 300 {
@@ -174,8 +174,8 @@ mod tests {
 
     #[test]
     fn a_process_that_is_not_there_is_said_so() {
-        let said = Watch::begin(&[u32::MAX]).unwrap_err().to_string();
+        let said = UsageMeter::begin(&[u32::MAX]).unwrap_err().to_string();
         assert_eq!(said, "can't read /proc/4294967295/stat");
-        assert!(Watch::begin(&[]).unwrap().is_none());
+        assert!(UsageMeter::begin(&[]).unwrap().is_none());
     }
 }

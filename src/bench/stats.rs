@@ -24,20 +24,20 @@ pub(crate) enum Kind {
 /// The statistics of one worker, or of all workers combined.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
-    pub(crate) kinds: BTreeMap<Kind, Done>,
-    pub(crate) failures: BTreeMap<(Kind, String), Failed>,
+    pub(crate) kinds: BTreeMap<Kind, Successes>,
+    pub(crate) failures: BTreeMap<(Kind, String), Failures>,
 }
 
 /// Successful operations of one kind.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct Successes {
     pub(crate) latency: Histogram,
     pub(crate) bytes: u64,
 }
 
 /// Failures of one kind and code.
 #[derive(Debug)]
-pub(crate) struct Failed {
+pub(crate) struct Failures {
     pub(crate) count: u64,
     /// The message of the first failure.
     pub(crate) example: String,
@@ -59,24 +59,24 @@ impl Kind {
 
     /// Returns whether this kind is part of another operation, and thus excluded from the run's
     /// totals.
-    pub(crate) fn is_within_another(self) -> bool {
+    pub(crate) fn is_suboperation(self) -> bool {
         self == Self::Part
     }
 }
 
 impl Stats {
-    pub(crate) fn record(&mut self, kind: Kind, took: Duration, bytes: u64) {
-        let done = self.kinds.entry(kind).or_default();
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        done.latency.record(took_us);
-        done.bytes += bytes;
+    pub(crate) fn record(&mut self, kind: Kind, elapsed: Duration, bytes: u64) {
+        let successes = self.kinds.entry(kind).or_default();
+        let took_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+        successes.latency.record(took_us);
+        successes.bytes += bytes;
     }
 
     pub(crate) fn record_failure(&mut self, kind: Kind, failure: &Failure) {
         let failed = self
             .failures
             .entry((kind, failure.code().to_owned()))
-            .or_insert_with(|| Failed {
+            .or_insert_with(|| Failures {
                 count: 0,
                 example: failure.to_string(),
             });
@@ -84,34 +84,36 @@ impl Stats {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        for (kind, done) in other.kinds {
-            let mine = self.kinds.entry(kind).or_default();
-            mine.latency.merge(&done.latency);
-            mine.bytes += done.bytes;
+        for (kind, successes) in other.kinds {
+            let own = self.kinds.entry(kind).or_default();
+            own.latency.merge(&successes.latency);
+            own.bytes += successes.bytes;
         }
-        for (what, failed) in other.failures {
-            match self.failures.get_mut(&what) {
-                Some(mine) => mine.count += failed.count,
-                None => drop(self.failures.insert(what, failed)),
+        for (key, failed) in other.failures {
+            match self.failures.get_mut(&key) {
+                Some(own) => own.count += failed.count,
+                None => drop(self.failures.insert(key, failed)),
             }
         }
     }
 
     /// Returns the number of successful operations, not counting parts.
     pub(crate) fn operations(&self) -> u64 {
-        self.whole().map(|(_, done)| done.latency.count()).sum()
+        self.top_level()
+            .map(|(_, successes)| successes.latency.count())
+            .sum()
     }
 
     /// Returns the object bytes transferred by successful operations.
     pub(crate) fn bytes(&self) -> u64 {
-        self.whole().map(|(_, done)| done.bytes).sum()
+        self.top_level().map(|(_, successes)| successes.bytes).sum()
     }
 
     /// Returns the object bytes uploaded by successful operations.
     pub(crate) fn bytes_put(&self) -> u64 {
-        self.whole()
+        self.top_level()
             .filter(|(kind, _)| matches!(kind, Kind::Put | Kind::Multipart))
-            .map(|(_, done)| done.bytes)
+            .map(|(_, successes)| successes.bytes)
             .sum()
     }
 
@@ -119,10 +121,10 @@ impl Stats {
         self.failures.values().map(|failed| failed.count).sum()
     }
 
-    fn whole(&self) -> impl Iterator<Item = (&Kind, &Done)> {
+    fn top_level(&self) -> impl Iterator<Item = (&Kind, &Successes)> {
         self.kinds
             .iter()
-            .filter(|(kind, _)| !kind.is_within_another())
+            .filter(|(kind, _)| !kind.is_suboperation())
     }
 }
 
@@ -139,7 +141,7 @@ mod tests {
             stats.record(Kind::Part, Duration::from_millis(5), 40);
             stats.record(Kind::Multipart, Duration::from_millis(12), 100);
             stats.record(Kind::Get, Duration::from_millis(1), 7);
-            let failure = Failure::Wrong(format!("first of {worker}"));
+            let failure = Failure::WrongResponse(format!("first of {worker}"));
             stats.record_failure(Kind::Get, &failure);
             stats.record_failure(Kind::Get, &failure);
             all.merge(stats);

@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use holdfast_net::peers::PeerRole;
 use rustix::fs::{Access, access};
 
-use crate::config::{Config, DEFAULT_DATA, Destination, Role, given};
+use crate::config::{Config, DEFAULT_DATA, Destination, Role, path_if_set};
 use crate::start::root_key_file;
 
 /// Returns the problems with the paths that `role` uses, or with all configured paths if there is
@@ -35,13 +35,13 @@ pub(super) fn problems(config: &Config, role: Option<Role>) -> Vec<String> {
     check("audit.target", &|| audit_target(config));
     check("outbound.proxy", &|| config.outbound.proxy().map(drop));
     check("kms.key_file", &|| config.kms.service().map(drop));
-    if let Some(file) = given(&config.kms.vault_token_file) {
+    if let Some(file) = path_if_set(&config.kms.vault_token_file) {
         let read = || {
             access(&file, Access::READ_OK).with_context(|| format!("can't read {}", file.display()))
         };
         check("kms.vault_token_file", &read);
     }
-    if let Some(folder) = given(&config.gateway.oidc_secrets) {
+    if let Some(folder) = path_if_set(&config.gateway.oidc_secrets) {
         let read = || {
             folder
                 .read_dir()
@@ -104,16 +104,21 @@ fn peers(config: &Config, role: Option<Role>) -> anyhow::Result<()> {
     let unexpired = |identity| config.with_renewal(identity).map(drop);
     let as_node = || peers.node(&node.node, node.listen).and_then(unexpired);
     match role {
-        Some(Role::Gateway) => peers.asker(PeerRole::Gateway).and_then(unexpired),
-        Some(Role::Worker) => peers.asker(PeerRole::Worker).and_then(unexpired),
+        Some(Role::Gateway) => peers.client_identity(PeerRole::Gateway).and_then(unexpired),
+        Some(Role::Worker) => peers.client_identity(PeerRole::Worker).and_then(unexpired),
         Some(Role::Cluster) => {
             peers.require_machine(&node.node)?;
             as_node()?;
-            peers.asker(PeerRole::Gateway).and_then(unexpired)
+            peers.client_identity(PeerRole::Gateway).and_then(unexpired)
         }
         Some(_) => as_node(),
         // Any role's files will do.
-        None if node.drives.is_empty() => peers.same_asker().and_then(unexpired),
-        None => as_node().or_else(|error| peers.same_asker().and_then(unexpired).or(Err(error))),
+        None if node.drives.is_empty() => peers.configured_client_identity().and_then(unexpired),
+        None => as_node().or_else(|error| {
+            peers
+                .configured_client_identity()
+                .and_then(unexpired)
+                .or(Err(error))
+        }),
     }
 }

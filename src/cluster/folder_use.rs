@@ -11,10 +11,10 @@ use holdfast_metadata::cluster::FolderReport;
 
 pub(super) struct FolderUse {
     id: String,
-    taken: Instant,
+    locked_at: Instant,
     /// `None` if the file system does not record creation times. The folder then never counts as
     /// new.
-    age_when_taken: Option<Duration>,
+    age_when_locked: Option<Duration>,
 }
 
 impl FolderUse {
@@ -28,18 +28,18 @@ impl FolderUse {
         };
         Self {
             id: format!("{origin}-{}", lock.ino()),
-            taken: Instant::now(),
-            age_when_taken: created.and_then(|it| it.elapsed().ok()),
+            locked_at: Instant::now(),
+            age_when_locked: created.and_then(|it| it.elapsed().ok()),
         }
     }
 
     pub(super) fn report(&self) -> FolderReport {
-        let held = self.taken.elapsed();
+        let held = self.locked_at.elapsed();
         FolderReport {
             id: self.id.clone(),
             held_ms: held.as_millis() as u64,
             age_ms: self
-                .age_when_taken
+                .age_when_locked
                 .map_or(u64::MAX, |age| (age + held).as_millis() as u64),
         }
     }

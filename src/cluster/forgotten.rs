@@ -12,8 +12,8 @@ use holdfast_types::{DriveId, Region};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::start::Asked;
-use crate::start::first_start::{self, Fixed};
+use crate::start::RequestedSettings;
+use crate::start::first_start::{self, FixedSettings};
 
 /// Stops the process when its region is forgotten.
 pub(super) struct ForgottenWatch {
@@ -33,7 +33,7 @@ impl ForgottenWatch {
         let at_start = metadata.forgotten_mark(&region).await?;
         let (metadata, stop) = (metadata.clone(), stop.clone());
         let task = tokio::spawn(async move {
-            let changed = stop.run_until_cancelled(mark_changes(&metadata, at_start));
+            let changed = stop.run_until_cancelled(wait_until_mark_changes(&metadata, at_start));
             let is_forgotten = changed.await.is_some();
             stop.cancel();
             is_forgotten
@@ -60,10 +60,10 @@ impl ForgottenWatch {
 ///
 /// A machine with empty drives may set up the forgotten first region again. A gateway or worker has
 /// no drives that show whether it is new, so it needs `region add` first, as in any other region.
-pub(super) async fn admitted_region(
+pub(super) async fn checked_region(
     metadata: &Metadata,
-    fixed: &Fixed,
-    asked: &Asked,
+    fixed: &FixedSettings,
+    requested: &RequestedSettings,
     own_drives: Option<&[DriveId]>,
 ) -> anyhow::Result<Region> {
     if let Some(drives) = own_drives {
@@ -74,7 +74,7 @@ pub(super) async fn admitted_region(
             metadata.region()
         );
     }
-    let region = first_start::region(metadata, fixed, asked).await?;
+    let region = first_start::region(metadata, fixed, requested).await?;
     if own_drives.is_none() && region == fixed.region {
         ensure!(
             !metadata.is_first_region_closed(&region).await?,
@@ -98,7 +98,7 @@ pub(super) async fn are_forgotten(metadata: &Metadata, drives: &[DriveId]) -> an
     Ok(records.iter().any(|it| drives.contains(&it.id)))
 }
 
-async fn mark_changes(metadata: &Metadata, at_start: Option<String>) {
+async fn wait_until_mark_changes(metadata: &Metadata, at_start: Option<String>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         match metadata.forgotten_mark(metadata.region()).await {

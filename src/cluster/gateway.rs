@@ -28,7 +28,7 @@ use crate::roles::gateway::{Gateway, unobserved_blobs};
 use crate::start::Settings;
 
 /// The components that a gateway needs to serve requests.
-pub(super) struct Served<'a> {
+pub(super) struct GatewayServer<'a> {
     pub(super) settings: &'a Settings,
     pub(super) cluster: &'a Cluster,
     /// The gateway's id in the process table. `None` if it started without a database leader.
@@ -40,7 +40,7 @@ pub(super) struct Served<'a> {
     pub(super) worker: Option<LocalWorker>,
 }
 
-impl Served<'_> {
+impl GatewayServer<'_> {
     fn prober(&self, s3_url: &str) -> Option<Prober> {
         let cluster = self.cluster;
         let listener = HttpUrl::parse(s3_url)

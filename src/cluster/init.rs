@@ -137,7 +137,7 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<(Plan, String)> {
     }
     match &saved {
         None => Secrets::create(&args.out, &plan, url.as_deref())?,
-        Some(saved) => Secrets::read(&args.out, saved, url.as_deref())?.follow_servers(
+        Some(saved) => Secrets::read(&args.out, saved, url.as_deref())?.update_for_servers(
             &args.out,
             &plan,
             &args.forget,

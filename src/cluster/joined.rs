@@ -33,7 +33,7 @@ use uuid::Uuid;
 
 use super::cut_off::CutOff;
 use super::folder_use::FolderUse;
-use super::forgotten::admitted_region;
+use super::forgotten::checked_region;
 use super::nodes::Nodes;
 use super::{SavedCertificate, renewal};
 use crate::config::Role;
@@ -41,19 +41,19 @@ use crate::host;
 use crate::roles::Cluster;
 use crate::roles::reads::ReadsReporter;
 use crate::roles::worker::this_process;
-use crate::start::first_start::Fixed;
+use crate::start::first_start::FixedSettings;
 use crate::start::{
     DataFolder, MachineClock, RunRecord, Settings, first_start, lifecycle_day, root_key, stop,
 };
 
 /// Everything that can be validated and loaded before the database is needed.
 #[derive(Clone)]
-pub(super) struct Joining {
+pub(super) struct JoinConfig {
     /// The process's roles. Each has its own row in the process table, as separate processes would.
     roles: &'static [ProcessRole],
     url: PostgresUrl,
     config: MetadataConfig,
-    planned: Fixed,
+    planned: FixedSettings,
     pub(super) root: KeyPair,
     /// Declared before `data`, so that it is dropped before the folder is unlocked.
     run: Arc<RunRecord>,
@@ -73,7 +73,7 @@ pub(super) struct OwnDrives {
     pub(super) ids: Vec<DriveId>,
 }
 
-impl Joining {
+impl JoinConfig {
     pub(super) fn prepare(settings: &Settings, role: Role) -> anyhow::Result<Self> {
         let (roles, peer): (&[_], _) = match role {
             Role::Gateway => (&[ProcessRole::Gateway], PeerRole::Gateway),
@@ -103,7 +103,7 @@ impl Joining {
         config.failover = settings.metadata_failover;
         config.postgres_connections = settings.metadata_connections;
         config.local_reads = roles.contains(&ProcessRole::Gateway);
-        let data = DataFolder::take(&settings.data)?;
+        let data = DataFolder::lock(&settings.data)?;
         Ok(Self {
             roles,
             url,
@@ -111,8 +111,8 @@ impl Joining {
             root,
             run: Arc::new(RunRecord::begin(data.root())),
             data: Arc::new(data),
-            planned: first_start::plan_cluster(&settings.asked)?,
-            peers: settings.peers.asker(peer)?,
+            planned: first_start::plan_cluster(&settings.requested)?,
+            peers: settings.peers.client_identity(peer)?,
             clock: Arc::new(MachineClock::default()),
             own_node: Weak::new(),
             own_drives: None,
@@ -161,10 +161,10 @@ pub(super) struct Joined {
     /// The gateway's id in the process table, if this process has a gateway.
     pub(super) gateway_id: Option<Uuid>,
     /// Once this is set, heartbeats report slow drives and the failures of external services.
-    pub(super) reported: Arc<OnceLock<Reported>>,
+    pub(super) reported_parts: Arc<OnceLock<ReportedParts>>,
     /// A shared lock on the database, which excludes `holdfast serve` and schema migrations.
-    sharing: Option<SoleServer>,
-    presence: KeptPresence,
+    database_lock: Option<SoleServer>,
+    heartbeat: HeartbeatTask,
 }
 
 impl Joined {
@@ -172,22 +172,28 @@ impl Joined {
     /// replaced if it was opened for another region.
     pub(super) async fn join(
         settings: &Settings,
-        joining: &Joining,
+        joining: &JoinConfig,
         metadata: &mut Metadata,
         admin: SocketAddr,
         https: Https,
     ) -> anyhow::Result<Self> {
         let planned = &joining.planned;
-        let fixed = first_start::settle_cluster(metadata, planned, &settings.asked).await?;
-        let region =
-            admitted_region(metadata, &fixed, &settings.asked, joining.own_drive_ids()).await?;
+        let fixed =
+            first_start::fix_cluster_settings(metadata, planned, &settings.requested).await?;
+        let region = checked_region(
+            metadata,
+            &fixed,
+            &settings.requested,
+            joining.own_drive_ids(),
+        )
+        .await?;
         if region != planned.region {
             metadata.clone().close().await;
             let opened = joining.open_in(region.clone()).await;
             *metadata = opened.map_err(|error| joining.explain(&error))?;
         }
         let metadata = metadata.clone();
-        let Joining {
+        let JoinConfig {
             roles,
             config,
             root,
@@ -198,7 +204,7 @@ impl Joined {
             ..
         } = joining.clone();
         warn_of_servers(&metadata, &config.servers).await?;
-        let sharing = metadata.serve_together().await?;
+        let database_lock = metadata.serve_together().await?;
         first_start::default_policy(&metadata, &fixed).await?;
         let master_keys = MasterKeys::in_cluster(data.master_keys(), &metadata, &clock).await?;
         let master_keys = Arc::new(master_keys);
@@ -242,7 +248,7 @@ impl Joined {
         let reads = roles
             .contains(&ProcessRole::Gateway)
             .then(|| ReadsReporter::new(config.garbage_grace_seconds));
-        let reported = Arc::default();
+        let reported_parts = Arc::default();
         let needs_renewal = renewal::is_expired(&peers);
         if !needs_renewal {
             // Fetch the current HTTPS certificate first, so that the process never serves or
@@ -252,11 +258,11 @@ impl Joined {
         let requests = RequestHealth::new(this_process(), settings.alerts.delay())
             .behind(&settings.proxies)
             .after_crashes(joining.run.unclean_restarts);
-        let mut presence = Presence {
+        let mut heartbeat = Heartbeat {
             requests: requests.clone(),
             https: https.clone(),
             rows,
-            reported: Arc::clone(&reported),
+            reported_parts: Arc::clone(&reported_parts),
             reads: reads.clone(),
             metadata: metadata.clone(),
             nodes: nodes.store.clone(),
@@ -267,10 +273,10 @@ impl Joined {
             is_upgraded: false,
         };
         // Register first, because that determines the master key to encrypt with.
-        let announced = presence.announce().await;
-        announced.context("can't register this process in the database")?;
+        let registered = heartbeat.send().await;
+        registered.context("can't register this process in the database")?;
         root_key::record_in_cluster(&metadata, &root, clock.now_ms()).await?;
-        let presence = presence.keep();
+        let heartbeat = heartbeat.spawn();
         if needs_renewal && renewal::wait_while_expired(&peers).await {
             nodes.store.look().await;
             https.catch_up(&metadata).await;
@@ -297,9 +303,9 @@ impl Joined {
             facts,
             worker_id,
             gateway_id,
-            reported,
-            sharing,
-            presence,
+            reported_parts,
+            database_lock,
+            heartbeat,
         })
     }
 
@@ -307,8 +313,8 @@ impl Joined {
     /// claims the drives.
     pub(super) fn stop_when_lost(&self, stop: &CancellationToken) {
         self.marker.stop_when_refused(stop);
-        if let Some(sharing) = &self.sharing {
-            stop::when_cancelled(sharing.lost(), stop);
+        if let Some(database_lock) = &self.database_lock {
+            stop::when_cancelled(database_lock.lost(), stop);
         }
     }
 
@@ -316,14 +322,14 @@ impl Joined {
     /// forced to stop.
     pub(super) async fn leave(self) -> anyhow::Result<()> {
         let is_lost = self
-            .sharing
+            .database_lock
             .as_ref()
             .is_some_and(|it| it.lost().is_cancelled());
-        self.presence.end(&self.cluster.metadata).await;
+        self.heartbeat.end(&self.cluster.metadata).await;
         let marked = self.marker.stop().await;
         self.nodes.stop().await;
         self.cluster.metadata.close().await;
-        drop((self.sharing, self.data));
+        drop((self.database_lock, self.data));
         marked?;
         if is_lost {
             bail!(
@@ -379,15 +385,15 @@ pub(super) fn address_of(listener: SocketAddr, is_https: bool) -> String {
 }
 
 /// The gateway components whose state is reported in heartbeats.
-type Reported = (AuditLog, RecentFailure, Arc<Issuers>, Blobs);
+type ReportedParts = (AuditLog, RecentFailure, Arc<Issuers>, Blobs);
 
 /// Sends a heartbeat every few seconds with this process's master keys, and learns which keys are
 /// in use.
-struct Presence {
+struct Heartbeat {
     requests: RequestHealth,
     https: Https,
     rows: Vec<ClusterProcess>,
-    reported: Arc<OnceLock<Reported>>,
+    reported_parts: Arc<OnceLock<ReportedParts>>,
     reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
@@ -398,7 +404,7 @@ struct Presence {
     is_upgraded: bool,
 }
 
-impl Presence {
+impl Heartbeat {
     /// Locks older releases out as soon as no gateway, worker or node is known to run one.
     async fn finish_upgrade(&mut self) {
         if self.is_upgraded || self.nodes.has_older_node() {
@@ -410,9 +416,9 @@ impl Presence {
         }
     }
 
-    async fn announce(&mut self) -> Result<(), MetadataError> {
-        let seen = self.nodes.nodes().into_iter();
-        let reached = seen.filter(|(_, view)| view.is_ok());
+    async fn send(&mut self) -> Result<(), MetadataError> {
+        let nodes = self.nodes.nodes().into_iter();
+        let reached = nodes.filter(|(_, view)| view.is_ok());
         let reaches: Vec<String> = reached.map(|(node, _)| node.name).collect();
         let cut_off_from = self.cut_off.update(&self.nodes);
         for row in &mut self.rows {
@@ -425,7 +431,7 @@ impl Presence {
             row.service.lacks_master_key = !self.master_keys.missing().is_empty();
             row.slow_database = self.metadata.slow_database();
             row.master_keys = Some(self.master_keys.names());
-            if let Some((audit, kms, issuers, blobs)) = self.reported.get() {
+            if let Some((audit, kms, issuers, blobs)) = self.reported_parts.get() {
                 row.provider_failures = issuers.failures();
                 row.storage.slow_drives_ms = blobs.slow_drives();
                 (row.audit_failure, row.kms_failure) = (audit.failure(), kms.cause());
@@ -442,30 +448,30 @@ impl Presence {
         Ok(())
     }
 
-    fn keep(mut self) -> KeptPresence {
+    fn spawn(mut self) -> HeartbeatTask {
         let ids = self.rows.iter().map(|row| row.id).collect();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let task = tokio::spawn(async move {
-            let pause = || tokio::time::timeout(SAID_EVERY, stopped.cancelled());
+            let pause = || tokio::time::timeout(HEARTBEAT_INTERVAL, stopped.cancelled());
             while pause().await.is_err() {
-                if let Err(error) = self.announce().await {
+                if let Err(error) = self.send().await {
                     tracing::debug!("can't renew this process's registration: {error}");
                 }
             }
         });
         let task = AbortOnDropHandle::new(task);
-        KeptPresence { ids, stop, task }
+        HeartbeatTask { ids, stop, task }
     }
 }
 
-struct KeptPresence {
+struct HeartbeatTask {
     ids: Vec<Uuid>,
     stop: CancellationToken,
     task: AbortOnDropHandle<()>,
 }
 
-impl KeptPresence {
+impl HeartbeatTask {
     async fn end(self, metadata: &Metadata) {
         self.stop.cancel();
         let left = async {
@@ -483,7 +489,7 @@ impl KeptPresence {
     }
 }
 
-const SAID_EVERY: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const LEAVE_DEADLINE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

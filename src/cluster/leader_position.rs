@@ -22,7 +22,7 @@ pub(super) fn read(data: &Path) -> Option<LogPosition> {
 
 /// Saves the position periodically until dropped. Writes nothing if the region has no database
 /// server.
-pub(super) async fn keep(metadata: Metadata, data: PathBuf) {
+pub(super) async fn save_periodically(metadata: Metadata, data: PathBuf) {
     let mut saved = None;
     loop {
         tokio::time::sleep(saved.map_or(FIRST_SAVE_AFTER, |_| SAVE_EVERY)).await;

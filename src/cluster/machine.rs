@@ -12,7 +12,7 @@ use holdfast_net::server::Limits;
 use holdfast_types::Region;
 use tokio_util::sync::CancellationToken;
 
-use super::joined::Joining;
+use super::joined::JoinConfig;
 use super::listen;
 use super::server::Listeners;
 use super::storage_node::OpenNode;
@@ -30,7 +30,7 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
     drop(listen(settings.listen, "S3").await?);
     // The gateway and the node each get half of the process's files and memory.
     let listeners = Listeners::open(&settings, process::limits_of_part(2)).await?;
-    let mut joining = Joining::prepare(&settings, Role::Cluster)?;
+    let mut joining = JoinConfig::prepare(&settings, Role::Cluster)?;
     let node = OpenNode::open(node, region, &settings.peers).await?;
     joining.own_node = node.api();
     joining.own_drives = Some(node.own_drives());
@@ -54,13 +54,13 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
 
 /// Puts all three roles into one region, which is returned, and the gateway into the node's zone by default.
 fn share_location(settings: &mut Settings) -> anyhow::Result<Region> {
-    let (node, asked) = (&settings.storage_node, &mut settings.asked);
-    let configured = node.region_with(asked.region.as_ref())?;
-    let region = match configured.or_else(|| asked.region_variable.clone()) {
+    let (node, requested) = (&settings.storage_node, &mut settings.requested);
+    let configured = node.region_with(requested.region.as_ref())?;
+    let region = match configured.or_else(|| requested.region_variable.clone()) {
         Some(region) => region,
         None => Region::parse(DEFAULT_REGION).context("the default region")?,
     };
-    asked.region = Some(region.clone());
+    requested.region = Some(region.clone());
     settings.zone.get_or_insert_with(|| node.zone.clone());
     Ok(region)
 }
@@ -68,7 +68,7 @@ fn share_location(settings: &mut Settings) -> anyhow::Result<Region> {
 /// Runs the gateway and the worker, once there is a database.
 async fn serve(
     settings: &Settings,
-    joining: Joining,
+    joining: JoinConfig,
     listeners: Listeners,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
@@ -76,8 +76,8 @@ async fn serve(
         settings,
         joining: &joining,
         listeners: &listeners,
-        may_pass,
-        reports_at_once: true,
+        is_transient,
+        responds_immediately: true,
     };
     match waiting.until_started(stop).await? {
         Some((member, s3)) => member.serve(settings, Some(s3), listeners, stop).await,
@@ -86,7 +86,7 @@ async fn serve(
 }
 
 /// Whether the database may become usable without a change to this process's settings.
-fn may_pass(error: &OpenError) -> bool {
+fn is_transient(error: &OpenError) -> bool {
     match error {
         OpenError::Database(error) => {
             let code = error.as_database_error().and_then(|it| it.code());
@@ -116,9 +116,9 @@ mod tests {
             config: Some(file.path().to_owned()),
             ..ServeArgs::default()
         };
-        let mut settings = Settings::of(Role::Cluster, args)?;
+        let mut settings = Settings::for_role(Role::Cluster, args)?;
         let region = share_location(&mut settings)?;
-        assert_eq!(settings.asked.region.as_ref(), Some(&region));
+        assert_eq!(settings.requested.region.as_ref(), Some(&region));
         Ok(format!("{region}/{}", settings.zone.unwrap()))
     }
 

@@ -34,8 +34,8 @@ impl Nodes {
         zone: Option<String>,
     ) -> Result<Self, MetadataError> {
         let store = RemoteStore::in_zone(peers.clone(), zone);
-        let mut known = Membership::default();
-        refresh_members(metadata, &store, &mut known).await?;
+        let mut membership = Membership::default();
+        refresh_members(metadata, &store, &mut membership).await?;
         let renewal = Renewal {
             metadata: metadata.clone(),
             peers: peers.clone(),
@@ -46,29 +46,32 @@ impl Nodes {
         let (requests, requested) = watch::channel(Requests::new());
         let renew = AbortOnDropHandle::new(tokio::spawn(renewal.run(requested)));
         store.look().await;
-        let (looking, reading, metadata) = (store.clone(), store.clone(), metadata.clone());
-        let look = tokio::spawn(async move {
+        let (polled_store, updated_store, metadata) =
+            (store.clone(), store.clone(), metadata.clone());
+        let poll = tokio::spawn(async move {
             loop {
-                tokio::time::sleep(EVERY).await;
-                looking.look().await;
+                tokio::time::sleep(POLL_INTERVAL).await;
+                polled_store.look().await;
             }
         });
         // A separate task, so that a database outage does not affect the polling of the nodes.
         let read = tokio::spawn(async move {
             loop {
-                tokio::time::sleep(EVERY).await;
-                if let Err(error) = refresh_members(&metadata, &reading, &mut known).await {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                if let Err(error) =
+                    refresh_members(&metadata, &updated_store, &mut membership).await
+                {
                     tracing::debug!("keeping the previous list of storage nodes: {error}");
                 } else {
-                    requests.send_replace(renewal::requests(&known.processes));
+                    requests.send_replace(renewal::requests(&membership.processes));
                 }
             }
         });
-        let [look, read, save] =
-            [look, read, tokio::spawn(saved.watch())].map(AbortOnDropHandle::new);
+        let [poll, read, save] =
+            [poll, read, tokio::spawn(saved.watch())].map(AbortOnDropHandle::new);
         Ok(Self {
             store,
-            tasks: [look, read, renew, save],
+            tasks: [poll, read, renew, save],
         })
     }
 
@@ -85,4 +88,4 @@ impl Nodes {
     }
 }
 
-const EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,11 +15,11 @@ use crate::admin::certs::folder::{PUBLIC, write_changed};
 
 pub(crate) struct SavedCertificate {
     peers: PeerIdentity,
-    places: Vec<Place>,
+    locations: Vec<CopyLocation>,
 }
 
 #[derive(Clone)]
-struct Place {
+struct CopyLocation {
     folder: PathBuf,
     is_drive: bool,
 }
@@ -28,17 +28,17 @@ impl SavedCertificate {
     /// Loads the newest saved copy into `peers`. Blocks for at most [`READ_DEADLINE`], even if a
     /// drive hangs.
     pub(crate) fn load(peers: &PeerIdentity, data: Option<&Path>, drives: &[PathBuf]) -> Self {
-        let place = |folder: &Path, is_drive| Place {
+        let location = |folder: &Path, is_drive| CopyLocation {
             folder: folder.to_owned(),
             is_drive,
         };
-        let mut places: Vec<_> = drives.iter().map(|it| place(it, true)).collect();
-        places.extend(data.map(|it| place(it, false)));
+        let mut locations: Vec<_> = drives.iter().map(|it| location(it, true)).collect();
+        locations.extend(data.map(|it| location(it, false)));
         if let Some(own) = peers.certificate_status().filter(|it| it.wants_renewal) {
             let (reading, finished) = mpsc::channel::<()>();
-            for place in &places {
+            for location in &locations {
                 let (file, peers, reading) =
-                    (place.file(own.peer.role), peers.clone(), reading.clone());
+                    (location.file(own.peer.role), peers.clone(), reading.clone());
                 std::thread::spawn(move || {
                     if let Ok(chain) = std::fs::read_to_string(&file)
                         && let Err(error) = peers.accept_renewal(&chain)
@@ -53,27 +53,27 @@ impl SavedCertificate {
         }
         Self {
             peers: peers.clone(),
-            places,
+            locations,
         }
     }
 
     /// Reloads the certificate folder and saves each renewal, until it is cancelled.
     pub(super) async fn watch(self) {
         let saving: Vec<_> = self
-            .places
+            .locations
             .into_iter()
-            .map(|it| it.keep(self.peers.clone()))
+            .map(|it| it.save_renewals(self.peers.clone()))
             .collect();
         tokio::join!(self.peers.watch(), join_all(saving));
     }
 }
 
-impl Place {
+impl CopyLocation {
     fn file(&self, role: PeerRole) -> PathBuf {
         self.folder.join(format!("renewed-{}.pem", role.as_str()))
     }
 
-    async fn keep(self, peers: PeerIdentity) {
+    async fn save_renewals(self, peers: PeerIdentity) {
         let mut saved = None;
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -81,8 +81,8 @@ impl Place {
             if saved == generation {
                 continue;
             }
-            let (place, peers) = (self.clone(), peers.clone());
-            match tokio::task::spawn_blocking(move || place.save(&peers)).await {
+            let (location, peers) = (self.clone(), peers.clone());
+            match tokio::task::spawn_blocking(move || location.save(&peers)).await {
                 Ok(Err(error)) => {
                     tracing::debug!("can't save the renewed certificate: {error:#}");
                     tokio::time::sleep(RETRY_AFTER).await;

@@ -21,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::forgotten::ForgottenWatch;
-use super::gateway::Served;
-use super::joined::{Joined, Joining, address_of};
+use super::gateway::GatewayServer;
+use super::joined::{JoinConfig, Joined, address_of};
 use super::waiting::{self, Waiting};
 use super::{announce, leader_position, listen};
 use crate::config::{Role, reachable};
@@ -38,7 +38,7 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
         _ => None,
     };
     let listeners = Listeners::open(&settings, process::limits()).await?;
-    let joining = Joining::prepare(&settings, role)?;
+    let joining = JoinConfig::prepare(&settings, role)?;
     if s3.is_none() || settings.metadata_servers.is_empty() {
         let mut metadata = joining.open().await.map_err(|it| joining.explain(&it))?;
         let member = Member::start(&settings, &joining, &mut metadata, &listeners, &stop).await?;
@@ -49,8 +49,8 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
         settings: &settings,
         joining: &joining,
         listeners: &listeners,
-        may_pass: waiting::is_leader_offline,
-        reports_at_once: false,
+        is_transient: waiting::is_leader_offline,
+        responds_immediately: false,
     };
     match waiting.until_started(&stop).await? {
         Some((member, s3)) => member.serve(&settings, Some(s3), listeners, &stop).await,
@@ -137,7 +137,7 @@ impl Member {
     /// another handle.
     pub(super) async fn start(
         settings: &Settings,
-        joining: &Joining,
+        joining: &JoinConfig,
         metadata: &mut Metadata,
         listeners: &Listeners,
         stop: &CancellationToken,
@@ -161,7 +161,7 @@ impl Member {
         })
         .await?;
         let gateway = &roles.gateway;
-        joined.reported.get_or_init(|| {
+        joined.reported_parts.get_or_init(|| {
             (
                 gateway.audit.clone(),
                 gateway.operations.kms_failure(),
@@ -194,8 +194,9 @@ impl Member {
             let url = listeners.admin_url();
             announce(&format!("Holdfast worker serves the admin API on {url}"));
         }
-        let stand_by = || AbortOnDropHandle::new(tokio::spawn(journal_writer(&joined).stand_by()));
-        let standby = admin.is_none().then(stand_by);
+        let spawn_journal_writer =
+            || AbortOnDropHandle::new(tokio::spawn(journal_writer(&joined).stand_by()));
+        let journal_task = admin.is_none().then(spawn_journal_writer);
 
         let renew = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
         let renewing = https.tls().map(renew);
@@ -210,10 +211,11 @@ impl Member {
         }
         let api = admin.cloned().map(Api::new);
         if let Some(s3) = s3 {
-            let saving = leader_position::keep(metadata.clone(), settings.data.clone());
+            let saving =
+                leader_position::save_periodically(metadata.clone(), settings.data.clone());
             let _saving = AbortOnDropHandle::new(tokio::spawn(saving));
             let local = joined.worker_id.zip(api);
-            let served = Served {
+            let server = GatewayServer {
                 settings,
                 cluster: &joined.cluster,
                 id: joined.gateway_id,
@@ -228,7 +230,7 @@ impl Member {
                     let _late = tokio::time::timeout(settings.stop_timeout, tasks.wait()).await;
                 }
             };
-            tokio::join!(served.serve(s3, listeners, stop), finishing);
+            tokio::join!(server.serve(s3, listeners, stop), finishing);
         } else if let Some(api) = api {
             let transport = listeners.admin_transport();
             let (listener, limits) = (listeners.admin, listeners.limits);
@@ -236,7 +238,7 @@ impl Member {
             serve_admin(listener, transport, service, limits, stop.clone()).await;
             drop(listeners.alerts);
         }
-        drop((standby, renewing, following, watching));
+        drop((journal_task, renewing, following, watching));
 
         if admin.is_none() {
             flush_journal(journal_writer(&joined)).await;

@@ -20,15 +20,15 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::SavedCertificate;
-use super::forgotten::admitted_region;
-use super::gateway::Served;
+use super::forgotten::checked_region;
+use super::gateway::GatewayServer;
 use super::nodes::Nodes;
 use super::server::Listeners;
 use super::waiting::Waiting;
 use crate::config::Destination;
 use crate::roles::worker::this_process;
 use crate::roles::{Cluster, Drives, RoleParts, Roles};
-use crate::start::first_start::Fixed;
+use crate::start::first_start::FixedSettings;
 use crate::start::{Settings, root_key};
 
 /// A gateway that serves local reads from the standby.
@@ -66,7 +66,7 @@ impl StandbyGateway {
         );
         let view = metadata.local_view(ReadMode::Local, None).await;
         let standby = view.context(NO_STANDBY)?.metadata;
-        let fixed = Fixed::of(&standby).await?;
+        let fixed = FixedSettings::load(&standby).await?;
         let fixed = fixed.context("the standby has no cluster")?;
         let (peers, clock) = (joining.peers(), &joining.clock);
         metadata.use_root_key(root_key::row(&joining.root, clock.now_ms()));
@@ -130,7 +130,7 @@ impl StandbyGateway {
         listeners.https = self.cluster.https.clone();
         let tls = listeners.https.tls();
         let _renewing = tls.map(|it| AbortOnDropHandle::new(tokio::spawn(it.watch())));
-        let served = Served {
+        let server = GatewayServer {
             settings: &self.settings,
             cluster: &self.cluster,
             id: None,
@@ -139,7 +139,7 @@ impl StandbyGateway {
             gateway: &self.roles.gateway,
             worker: None,
         };
-        served.serve(s3, listeners, &end).await;
+        server.serve(s3, listeners, &end).await;
         self.roles.stop().await;
         self.nodes.stop().await;
     }
@@ -156,10 +156,10 @@ impl Checks<'_> {
     }
 
     async fn run(&self) -> anyhow::Result<()> {
-        let fixed = Fixed::of(&self.standby).await?;
+        let fixed = FixedSettings::load(&self.standby).await?;
         let fixed = fixed.context("the standby has no cluster")?;
-        let asked = &self.settings.asked;
-        let region = admitted_region(&self.standby, &fixed, asked, self.own_drives).await?;
+        let requested = &self.settings.requested;
+        let region = checked_region(&self.standby, &fixed, requested, self.own_drives).await?;
         ensure!(
             region == *self.standby.region(),
             "set cluster.region to {region}"

@@ -17,27 +17,27 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::forgotten::are_forgotten;
-use super::joined::Joining;
+use super::joined::JoinConfig;
 use super::server::{Listeners, Member, share};
 use super::standby_gateway::StandbyGateway;
 use super::{leader_position, listen};
 use crate::start::Settings;
-use crate::start::first_start::Fixed;
+use crate::start::first_start::FixedSettings;
 
 /// A gateway that is waiting for the metadata database.
 pub(super) struct Waiting<'a> {
     pub(super) settings: &'a Settings,
-    pub(super) joining: &'a Joining,
+    pub(super) joining: &'a JoinConfig,
     pub(super) listeners: &'a Listeners,
     /// Returns whether an error is transient and should be retried.
-    pub(super) may_pass: fn(&OpenError) -> bool,
+    pub(super) is_transient: fn(&OpenError) -> bool,
     /// Whether the admin listener responds even before an attempt has failed. This is off for
     /// `holdfast gateway`, where a response from `/healthz` is taken to mean that it serves.
-    pub(super) reports_at_once: bool,
+    pub(super) responds_immediately: bool,
 }
 
 /// The services that run during the wait.
-struct Interim {
+struct InterimServices {
     end: CancellationToken,
     tasks: TaskTracker,
     s3: Option<TcpListener>,
@@ -50,7 +50,7 @@ impl Waiting<'_> {
         &self,
         stop: &CancellationToken,
     ) -> anyhow::Result<Option<(Member, TcpListener)>> {
-        let mut interim = Interim {
+        let mut interim = InterimServices {
             end: stop.child_token(),
             tasks: TaskTracker::new(),
             s3: None,
@@ -58,7 +58,7 @@ impl Waiting<'_> {
         let leader_offline = CancellationToken::new();
         let started = tokio::select! {
             started = self.start(&leader_offline, stop) => started,
-            Err(error) = self.serve_meanwhile(&mut interim, &leader_offline) => Err(error),
+            Err(error) = self.serve_while_waiting(&mut interim, &leader_offline) => Err(error),
         };
         interim.end.cancel();
         interim.tasks.close();
@@ -118,7 +118,7 @@ impl Waiting<'_> {
         let metadata = loop {
             let error = match self.joining.open().await {
                 Ok(metadata) => break metadata,
-                Err(error) if (self.may_pass)(&error) => error,
+                Err(error) if (self.is_transient)(&error) => error,
                 Err(error) => return Err(self.joining.explain(&error)),
             };
             if is_leader_offline(&error) {
@@ -137,13 +137,13 @@ impl Waiting<'_> {
 
     /// Runs the services during the wait. Local reads begin only after an attempt has failed, so
     /// that a short failover does not attract clients here.
-    async fn serve_meanwhile(
+    async fn serve_while_waiting(
         &self,
-        interim: &mut Interim,
+        interim: &mut InterimServices,
         leader_offline: &CancellationToken,
     ) -> anyhow::Result<!> {
         let since = Instant::now();
-        if !self.reports_at_once {
+        if !self.responds_immediately {
             leader_offline.cancelled().await;
         }
         let mut front = self.report_wait(interim, since)?;
@@ -180,7 +180,11 @@ impl Waiting<'_> {
     }
 
     /// Serves the admin listener until the returned token is cancelled.
-    fn report_wait(&self, interim: &Interim, since: Instant) -> anyhow::Result<CancellationToken> {
+    fn report_wait(
+        &self,
+        interim: &InterimServices,
+        since: Instant,
+    ) -> anyhow::Result<CancellationToken> {
         let (listeners, end) = (self.listeners, interim.end.child_token());
         tokio::spawn(serve_admin(
             share(&listeners.admin)?,
@@ -257,7 +261,10 @@ async fn wait_for_region(
 
 async fn has_own_region(metadata: &Metadata) -> anyhow::Result<bool> {
     let region = metadata.region();
-    let (added, first) = (metadata.regions().await?, Fixed::of(metadata).await?);
+    let (added, first) = (
+        metadata.regions().await?,
+        FixedSettings::load(metadata).await?,
+    );
     Ok(added.iter().any(|it| it.name == *region) || first.is_some_and(|it| it.region == *region))
 }
 

@@ -11,7 +11,7 @@ use holdfast_runtime::read_text;
 use serde::Deserialize;
 
 use super::audit::webhook_poster;
-use super::given;
+use super::path_if_set;
 
 /// The variable that overrides `webhook` and `webhook_file`.
 pub(crate) const ALERTS_WEBHOOK: &str = "HOLDFAST_ALERTS_WEBHOOK";
@@ -48,7 +48,7 @@ impl AlertsConfig {
         }
         match self.webhook.trim() {
             "" => Ok(()),
-            _ if given(&self.webhook_file).is_some() => Err((
+            _ if path_if_set(&self.webhook_file).is_some() => Err((
                 "webhook_file",
                 "can't be combined with alerts.webhook".to_owned(),
             )),
@@ -64,7 +64,7 @@ impl AlertsConfig {
 
     fn url(&self) -> anyhow::Result<Option<HttpUrl>> {
         let variable = std::env::var(ALERTS_WEBHOOK).unwrap_or_default();
-        let (source, text) = match given(&self.webhook_file) {
+        let (source, text) = match path_if_set(&self.webhook_file) {
             _ if !variable.trim().is_empty() => (ALERTS_WEBHOOK, variable),
             Some(file) => {
                 let unreadable = || format!("alerts.webhook_file: can't read {}", file.display());

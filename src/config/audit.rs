@@ -15,7 +15,7 @@ use http::HeaderValue;
 use serde::Deserialize;
 
 use super::edge::wire;
-use super::{given, with_home};
+use super::{path_if_set, with_home};
 
 const WEBHOOK_DEADLINE: Duration = Duration::from_secs(10);
 /// Leaves room for the rest of an object's key.
@@ -53,7 +53,7 @@ impl AuditConfig {
             return Err(("strict", "needs audit.target".to_owned()));
         }
         let mut files = [("token_file", &self.token_file), ("ca_file", &self.ca_file)].into_iter();
-        match files.find(|it| given(it.1).is_some()) {
+        match files.find(|it| path_if_set(it.1).is_some()) {
             Some((name, _)) if !matches!(destination, Some(Destination::Webhook(_))) => Err((
                 name,
                 "has no effect unless audit.target is a webhook's URL".to_owned(),
@@ -118,7 +118,7 @@ pub(super) fn webhook_poster(
     ca_file: &Path,
 ) -> anyhow::Result<Poster> {
     let wire = wire(&url, ca_file).with_context(|| format!("{section}.ca_file"))?;
-    let authorization = given(token_file)
+    let authorization = path_if_set(token_file)
         .map(|file| authorization(&file))
         .transpose();
     let authorization = authorization.with_context(|| format!("{section}.token_file"))?;

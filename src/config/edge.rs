@@ -24,7 +24,11 @@ pub(crate) struct TlsConfig {
 
 impl TlsConfig {
     /// Overrides the file's settings with the values from the environment.
-    pub(crate) fn over(cert: Option<OsString>, key: Option<OsString>, file: Self) -> Self {
+    pub(crate) fn with_environment(
+        cert: Option<OsString>,
+        key: Option<OsString>,
+        file: Self,
+    ) -> Self {
         let path = |set: Option<OsString>| set.filter(|set| !set.is_empty()).map(PathBuf::from);
         Self {
             cert: path(cert).or(file.cert),
@@ -69,16 +73,16 @@ pub(crate) enum ClientAddress {
 
 /// Combines the source of the client's address with the list of trusted proxies.
 pub(crate) fn proxies(
-    how: ClientAddress,
+    source: ClientAddress,
     trusted: &[Network],
 ) -> Result<Proxies, (&'static str, String)> {
-    let named_by = match how {
+    let named_by = match source {
         ClientAddress::Peer => NamedBy::Nothing,
         ClientAddress::ProxyProtocol => NamedBy::ProxyProtocol,
         ClientAddress::Forwarded => NamedBy::Forwarded,
         ClientAddress::XForwardedFor => NamedBy::XForwardedFor,
     };
-    match (how, trusted.is_empty()) {
+    match (source, trusted.is_empty()) {
         (ClientAddress::Peer, false) => Err((
             "trusted_proxies",
             "has no effect unless client_address is `proxy-protocol`, `forwarded` or \
@@ -117,7 +121,7 @@ pub(crate) fn public_url(text: &str) -> Result<Option<HttpUrl>, String> {
 /// Returns the transport for a service. Its certificate is verified against `ca_file`, or against
 /// the system's authorities if that is empty.
 pub(super) fn wire(url: &HttpUrl, ca_file: &Path) -> anyhow::Result<Wire> {
-    let trust = super::given(ca_file)
+    let trust = super::path_if_set(ca_file)
         .map(|file| Trust::of_file(&file))
         .transpose()?;
     Ok(Wire::for_url(url, trust)?)
@@ -143,7 +147,7 @@ mod tests {
             cert: Some("f.crt".into()),
             key: Some("f.key".into()),
         };
-        let over = TlsConfig::over(Some("e.crt".into()), Some("".into()), file);
+        let over = TlsConfig::with_environment(Some("e.crt".into()), Some("".into()), file);
         assert_eq!(over.cert, Some("e.crt".into()));
         assert_eq!(
             over.key,

@@ -12,7 +12,7 @@ use holdfast_net::HttpUrl;
 use serde::Deserialize;
 
 use super::edge::wire;
-use super::given;
+use super::path_if_set;
 
 const MAX_CACHE_SECONDS: u64 = 86_400;
 
@@ -61,9 +61,12 @@ impl Default for KmsConfig {
 impl KmsConfig {
     /// Validates the settings. An error includes the setting's name.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
-        let (has_vault, has_file) = (self.vault()?.is_some(), given(&self.key_file).is_some());
+        let (has_vault, has_file) = (
+            self.vault()?.is_some(),
+            path_if_set(&self.key_file).is_some(),
+        );
         let (has_token, has_default) = (
-            given(&self.vault_token_file).is_some(),
+            path_if_set(&self.vault_token_file).is_some(),
             !self.default_key.is_empty(),
         );
         let is_path = |it: char| it.is_ascii_alphanumeric() || "/-_.".contains(it);
@@ -113,8 +116,8 @@ impl KmsConfig {
     }
 
     /// Lets requests name MinIO's static key, unless a key service is configured or the name is not valid here.
-    pub(crate) fn fall_back_on(&mut self, key: &StaticKey) {
-        if given(&self.key_file).is_none()
+    pub(crate) fn use_minio_key_by_default(&mut self, key: &StaticKey) {
+        if path_if_set(&self.key_file).is_none()
             && self.vault_url.trim().is_empty()
             && KmsKeyName::of_id(key.name()).is_some()
         {
@@ -132,12 +135,12 @@ impl KmsConfig {
                 line,
             )?)));
         }
-        if let Some(file) = given(&self.key_file) {
+        if let Some(file) = path_if_set(&self.key_file) {
             return Ok(Some(Box::new(
                 KeyFile::open(file).context("can't use the key file")?,
             )));
         }
-        let (Ok(Some(url)), Some(token_file)) = (self.vault(), given(&self.vault_token_file))
+        let (Ok(Some(url)), Some(token_file)) = (self.vault(), path_if_set(&self.vault_token_file))
         else {
             return Ok(None);
         };

@@ -55,7 +55,7 @@ impl MetadataConfig {
     }
 
     /// Overrides the file's URL with the value from the environment.
-    pub(crate) fn over(set: Option<OsString>, file: Self) -> anyhow::Result<Self> {
+    pub(crate) fn with_environment(set: Option<OsString>, file: Self) -> anyhow::Result<Self> {
         let Some(set) = set.filter(|set| !set.is_empty()) else {
             return Ok(file);
         };
@@ -97,13 +97,15 @@ mod tests {
             url: url("postgres://file/h"),
             ..MetadataConfig::default()
         };
-        let over = MetadataConfig::over(Some("postgres://env/h".into()), file()).unwrap();
+        let over =
+            MetadataConfig::with_environment(Some("postgres://env/h".into()), file()).unwrap();
         assert_eq!(over.url, url("postgres://env/h"));
         assert_eq!(
-            MetadataConfig::over(Some("".into()), file()).unwrap(),
+            MetadataConfig::with_environment(Some("".into()), file()).unwrap(),
             file()
         );
-        let refused = MetadataConfig::over(Some("me:s3cret@db".into()), file()).unwrap_err();
+        let refused =
+            MetadataConfig::with_environment(Some("me:s3cret@db".into()), file()).unwrap_err();
         let refused = refused.to_string();
         assert!(
             refused.starts_with("HOLDFAST_METADATA_URL: not a PostgreSQL URL"),

@@ -10,7 +10,7 @@ use holdfast_net::{HttpUrl, OutboundProxy, Wire};
 use holdfast_runtime::read_text;
 use serde::Deserialize;
 
-use super::{check_domain, given};
+use super::{check_domain, path_if_set};
 
 /// `[outbound]`. An empty string means unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -61,7 +61,7 @@ impl OutboundConfig {
             return Ok(None);
         };
         proxy.wire = Wire::for_url(&proxy.url, None)?;
-        proxy.credentials = given(&self.proxy_credentials_file)
+        proxy.credentials = path_if_set(&self.proxy_credentials_file)
             .as_deref()
             .map(credentials)
             .transpose()?;

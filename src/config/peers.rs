@@ -31,7 +31,7 @@ pub(crate) struct PeersConfig {
 impl PeersConfig {
     /// Loads the identity of a gateway or worker, named as in its certificate. With a machine's
     /// folder, both roles use the identity of that machine's gateway.
-    pub(crate) fn asker(&self, role: PeerRole) -> anyhow::Result<PeerIdentity> {
+    pub(crate) fn client_identity(&self, role: PeerRole) -> anyhow::Result<PeerIdentity> {
         let Some(own) = self.proof()? else {
             return Ok(PeerIdentity::loopback_only());
         };
@@ -39,19 +39,19 @@ impl PeersConfig {
             Some(gateway) => (gateway, PeerRole::Gateway),
             None => (own, role),
         };
-        let peer = match certified(&proof)? {
+        let peer = match certified_peer(&proof)? {
             Some(peer) => Peer::new(role, peer.name)?,
-            None => uncertified(role)?,
+            None => peer_from_host_name(role)?,
         };
         Ok(PeerIdentity::load(&proof, peer)?)
     }
 
     /// Loads the identity of the gateway or worker that uses this configuration, for commands that
     /// contact nodes on its behalf.
-    pub(crate) fn same_asker(&self) -> anyhow::Result<PeerIdentity> {
+    pub(crate) fn configured_client_identity(&self) -> anyhow::Result<PeerIdentity> {
         let proof = self.proof()?;
-        let certified = proof.as_ref().map(certified).transpose()?.flatten();
-        self.asker(certified.map_or(PeerRole::Worker, |peer| peer.role))
+        let certified_peer = proof.as_ref().map(certified_peer).transpose()?.flatten();
+        self.client_identity(certified_peer.map_or(PeerRole::Worker, |peer| peer.role))
     }
 
     /// Loads the identity of the storage node `name`, which serves on `listener`. Without
@@ -150,7 +150,7 @@ fn machine_gateway(own: &Proof) -> Option<Proof> {
 
 /// Names a process without a certificate after its host and process id. Nodes log this name when
 /// they reject it.
-fn uncertified(role: PeerRole) -> Result<Peer, PeerNameError> {
+fn peer_from_host_name(role: PeerRole) -> Result<Peer, PeerNameError> {
     let pid = std::process::id();
     let host = host::name().unwrap_or_default();
     // A host name may be too long for a peer name.
@@ -159,7 +159,7 @@ fn uncertified(role: PeerRole) -> Result<Peer, PeerNameError> {
 
 /// Returns the peer that the certificate names, or `None` if there is no certificate or it names no
 /// peer.
-fn certified(proof: &Proof) -> anyhow::Result<Option<Peer>> {
+fn certified_peer(proof: &Proof) -> anyhow::Result<Option<Peer>> {
     let Proof::Tls(files) = proof else {
         return Ok(None);
     };

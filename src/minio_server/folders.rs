@@ -31,7 +31,7 @@ pub(super) struct Folders {
     /// The drive folders. Empty if only one folder was given.
     pub(super) drives: Vec<PathBuf>,
     /// Whether `serve` or a release up to 0.20 has created the store.
-    pub(super) is_older: bool,
+    pub(super) is_legacy: bool,
 }
 
 impl Folders {
@@ -67,7 +67,7 @@ impl Folders {
             .and_then(|mut it| it.pop())
             .filter(|_| data.is_none());
         Ok(Self {
-            is_older: existing.as_ref().is_some_and(|it| !it.ends_with(DATA)),
+            is_legacy: existing.as_ref().is_some_and(|it| !it.ends_with(DATA)),
             data: existing
                 .or(data.map(Path::to_owned))
                 .unwrap_or_else(|| first.join(DATA)),

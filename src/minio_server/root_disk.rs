@@ -30,7 +30,7 @@ pub(super) fn refuse(folders: &[PathBuf], variables: &Variables) -> anyhow::Resu
     for folder in folders.iter().filter(|it| !Volume::is_in(it)) {
         let folder = std::path::absolute(folder)?;
         let existing = folder.ancestors().find(|it| it.exists()).unwrap_or(&folder);
-        let place = match threshold {
+        let location = match threshold {
             None if existing.metadata()?.dev() == root => "the root file system".to_owned(),
             Some((name, bytes)) if size_of_file_system(existing)? <= bytes => {
                 format!("a file system no larger than {name}")
@@ -38,7 +38,7 @@ pub(super) fn refuse(folders: &[PathBuf], variables: &Variables) -> anyhow::Resu
             _ => continue,
         };
         bail!(
-            "{} is on {place}, so its disk is probably not mounted. No store was created. Mount the disks, and start \
+            "{} is on {location}, so its disk is probably not mounted. No store was created. Mount the disks, and start \
              again. To put the drives there anyway, pass --shared-disk",
             folder.display()
         );

@@ -55,7 +55,7 @@ impl MinioServer {
         metadata: &Metadata,
         settings: &mut Settings,
     ) -> anyhow::Result<()> {
-        let (taken_over, _) = takeover::earlier(metadata).await?;
+        let (taken_over, _) = takeover::already_imported(metadata).await?;
         let stored = StoredSettings::update(
             metadata,
             &self.folders.data,
@@ -73,12 +73,12 @@ impl MinioServer {
             self.findings.push(finding);
             self.takeover = None;
         }
-        let of_volume = stored.map(|it| it.variables).unwrap_or_default();
-        let variables = self.variables.clone().over(of_volume);
-        if !self.folders.is_older {
-            return variables.protect(settings);
+        let volume_settings = stored.map(|it| it.variables).unwrap_or_default();
+        let variables = self.variables.clone().overriding(volume_settings);
+        if !self.folders.is_legacy {
+            return variables.apply_security_settings(settings);
         }
-        let missing = findings_of_older_store(&self.folders, variables, self.unused_certs.take());
+        let missing = legacy_store_findings(&self.folders, variables, self.unused_certs.take());
         self.findings.extend(missing);
         Ok(())
     }
@@ -94,7 +94,7 @@ impl MinioServer {
         admin: &Arc<Admin>,
         root: &KeyPair,
     ) -> anyhow::Result<Vec<String>> {
-        let (taken_over, buckets) = takeover::earlier(&admin.metadata).await?;
+        let (taken_over, buckets) = takeover::already_imported(&admin.metadata).await?;
         let (mut lines, mut differences) = (Vec::new(), None);
         if let Some(takeover) = &self.takeover {
             differences = takeover.run(admin, root, &self.folders.data).await?;
@@ -112,9 +112,9 @@ impl MinioServer {
             .volumes()
             .into_iter()
             .find(|it| Some(it.id()) == taken_over.as_deref());
-        let doubtful = wide_policies::review(admin, &buckets, volume).await?;
+        let suspect = wide_policies::review(admin, &buckets, volume).await?;
         self.findings
-            .extend(wide_policies::finding(&admin.metadata, doubtful).await?);
+            .extend(wide_policies::finding(&admin.metadata, suspect).await?);
         for finding in self
             .findings
             .iter()
@@ -154,7 +154,7 @@ impl MinioServer {
     }
 }
 
-fn findings_of_older_store(
+fn legacy_store_findings(
     folders: &Folders,
     mut variables: Variables,
     unused_certs: Option<TlsFiles>,
@@ -166,7 +166,7 @@ fn findings_of_older_store(
     {
         variables.remove(&[DATA_DIR]);
     }
-    let variables = variables.over(Variables::new(
+    let variables = variables.overriding(Variables::new(
         unused_certs.map(|it| (CERTS_DIR.to_owned(), it.cert.display().to_string())),
     ));
     let hidden =

@@ -25,20 +25,20 @@ pub(super) fn fit(
     variables: &Variables,
     volume: Option<&Volume>,
 ) -> anyhow::Result<()> {
-    let asked = &mut settings.asked;
-    if folders.are_new() && asked.layout.is_none() && asked.drives.is_none() {
-        match u8::try_from(asked.folders.len()).unwrap_or(u8::MAX) {
+    let requested = &mut settings.requested;
+    if folders.are_new() && requested.layout.is_none() && requested.drives.is_none() {
+        match u8::try_from(requested.folders.len()).unwrap_or(u8::MAX) {
             // Parity on a single disk can repair only damaged blocks, so one parity fragment is
             // enough.
             0 => {
-                (asked.layout, asked.drives) = (
+                (requested.layout, requested.drives) = (
                     Some(Layout::erasure(8, 1, Layout::DEFAULT_BLOCK_LEN)?),
                     Some(9),
                 )
             }
             drives => {
                 let sets = volume.map(Volume::set_widths).unwrap_or_default();
-                asked.layout = layout_like_minio(drives, variables.get(STORAGE_CLASS), &sets)?;
+                requested.layout = layout_like_minio(drives, variables.get(STORAGE_CLASS), &sets)?;
             }
         }
     }
@@ -50,13 +50,13 @@ pub(super) fn fit(
     else {
         return Ok(());
     };
-    let (store, usual) = (&mut settings.store, StoreConfig::default());
-    if store.reserve_bytes == usual.reserve_bytes {
-        store.reserve_bytes = (capacity / 32).clamp(8 << 20, usual.reserve_bytes);
+    let (store, defaults) = (&mut settings.store, StoreConfig::default());
+    if store.reserve_bytes == defaults.reserve_bytes {
+        store.reserve_bytes = (capacity / 32).clamp(8 << 20, defaults.reserve_bytes);
     }
     // Compaction copies a segment, which must fit in the reserve.
-    if store.segment_bytes == usual.segment_bytes {
-        store.segment_bytes = (store.reserve_bytes / 8).clamp(1 << 20, usual.segment_bytes);
+    if store.segment_bytes == defaults.segment_bytes {
+        store.segment_bytes = (store.reserve_bytes / 8).clamp(1 << 20, defaults.segment_bytes);
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ pub(super) struct StoredSettings {
     pub(super) variables: Variables,
 }
 
-pub(super) fn of_volume(volume: &Volume) -> anyhow::Result<Variables> {
+pub(super) fn volume_settings(volume: &Volume) -> anyhow::Result<Variables> {
     Ok(Variables::new(volume.settings()?).without_ignored())
 }
 
@@ -42,12 +42,12 @@ impl StoredSettings {
         taken_over: Option<&str>,
         volumes: &[&Volume],
     ) -> anyhow::Result<Option<Self>> {
-        let known = metadata.setting(SETTING).await?;
-        let known = known
+        let stored = metadata.setting(SETTING).await?;
+        let stored = stored
             .as_deref()
             .map(serde_json::from_str::<Self>)
             .transpose()?;
-        let first = known.as_ref().map(|it| it.deployment.as_str());
+        let first = stored.as_ref().map(|it| it.deployment.as_str());
         let Some(deployment) = first.or(taken_over).or(volumes.first().map(|it| it.id())) else {
             return Ok(None);
         };
@@ -55,18 +55,20 @@ impl StoredSettings {
             volumes.iter().find(|it| it.id() == deployment),
             data.join(OLD_FILE),
         );
-        let variables = match (volume, &known) {
-            (Some(volume), _) if !volume.is_retired() => of_volume(volume)?,
+        let variables = match (volume, &stored) {
+            (Some(volume), _) if !volume.is_retired() => volume_settings(volume)?,
             _ if file.exists() => read_file(&file)?,
-            (_, Some(known)) => known.variables.clone(),
+            (_, Some(stored)) => stored.variables.clone(),
             // The file was lost with its disk.
-            (volume, None) => volume.and_then(|it| of_volume(it).ok()).unwrap_or_default(),
+            (volume, None) => volume
+                .and_then(|it| volume_settings(it).ok())
+                .unwrap_or_default(),
         };
         let settings = Self {
             deployment: deployment.to_owned(),
             variables,
         };
-        if known.as_ref() != Some(&settings) {
+        if stored.as_ref() != Some(&settings) {
             let text = serde_json::to_string(&settings)?;
             // The start must work on a full disk.
             if let Err(error) = metadata.put_setting(SETTING, &text).await {

@@ -55,7 +55,9 @@ struct State {
 }
 
 /// The id of the volume that earlier starts have imported, and its buckets.
-pub(super) async fn earlier(metadata: &Metadata) -> anyhow::Result<(Option<String>, Vec<String>)> {
+pub(super) async fn already_imported(
+    metadata: &Metadata,
+) -> anyhow::Result<(Option<String>, Vec<String>)> {
     let Some(text) = metadata.setting(SETTING).await? else {
         return Ok((None, Vec::new()));
     };
@@ -108,7 +110,7 @@ impl Takeover {
         self.store_link(admin).await?;
         let imports = metadata.imports(None).await?;
         let activity = self.volume.activity();
-        let has_run = state
+        let minio_has_run = state
             .users_activity
             .as_ref()
             .is_some_and(|it| activity.is_after(it));
@@ -120,7 +122,7 @@ impl Takeover {
                 self.catch_up(admin, import).await?;
             }
             if let Some(notes) = state.buckets.get_mut(&name) {
-                if has_run && import.is_none() {
+                if minio_has_run && import.is_none() {
                     *notes = vec!["MinIO has run since its import ended, and its changes there are not served".to_owned()];
                 }
                 continue;
@@ -134,9 +136,9 @@ impl Takeover {
                 .put_setting(SETTING, &serde_json::to_string(&state)?)
                 .await?;
         }
-        if state.users_activity.is_none() || has_run {
+        if state.users_activity.is_none() || minio_has_run {
             state.users_notes = self
-                .import_users(admin, root, has_run, &mut state.key_rights)
+                .import_users(admin, root, minio_has_run, &mut state.key_rights)
                 .await
                 .context("can't import MinIO's users")?;
             state.users_activity = Some(activity.stamp);
@@ -265,7 +267,7 @@ impl Takeover {
         &self,
         admin: &Arc<Admin>,
         root: &KeyPair,
-        has_run: bool,
+        minio_has_run: bool,
         key_rights: &mut BTreeMap<String, String>,
     ) -> anyhow::Result<Vec<String>> {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
@@ -286,13 +288,13 @@ impl Takeover {
             let client = holdfast_admin_cli::Admin::new(&connection)?;
             let root_user = self.root_user.as_deref();
             client
-                .import_identities(&self.volume, root_user, has_run, key_rights)
+                .import_identities(&self.volume, root_user, minio_has_run, key_rights)
                 .await
         };
         let served =
             holdfast_admin::serve_admin(listener, plain, api, process::limits(), stop.clone());
         let (mut notes, changes) = tokio::join!(import, served).0?;
-        if has_run && changes > 0 {
+        if minio_has_run && changes > 0 {
             notes.push(format!("MinIO has users or keys that this store lacks, and `holdfast admin import iam {}` adds them", self.address()?));
         }
         Ok(notes)
@@ -300,11 +302,11 @@ impl Takeover {
 }
 
 fn finding(state: &State) -> Option<Finding> {
-    let of_buckets = state
+    let bucket_notes = state
         .buckets
         .iter()
         .flat_map(|(name, notes)| notes.iter().map(move |it| format!("bucket {name}: {it}")));
-    let mut lines: Vec<_> = of_buckets
+    let mut lines: Vec<_> = bucket_notes
         .chain(state.users_notes.iter().cloned())
         .collect();
     for line in &lines {

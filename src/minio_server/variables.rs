@@ -47,16 +47,16 @@ impl Variables {
         variables
     }
 
-    pub(crate) fn of_process() -> Self {
+    pub(crate) fn from_process() -> Self {
         let mut variables = Self::new(std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         }));
         // Kubernetes sets variables such as MINIO_PORT_9000_TCP for a service named minio.
         if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
-            let is_of_service = |name: &str| {
+            let is_service_variable = |name: &str| {
                 name.contains("_SERVICE_") || name.contains("_PORT") && !name.ends_with("_NUMBER")
             };
-            variables.0.retain(|name, _| !is_of_service(name));
+            variables.0.retain(|name, _| !is_service_variable(name));
         }
         variables
     }
@@ -84,10 +84,10 @@ impl Variables {
         for warning in warnings {
             eprintln!("holdfast: warning: {file}: {warning}");
         }
-        Ok(variables.over(self))
+        Ok(variables.overriding(self))
     }
 
-    pub(super) fn over(self, mut others: Self) -> Self {
+    pub(super) fn overriding(self, mut others: Self) -> Self {
         others.0.extend(self.0);
         others
     }
@@ -124,7 +124,7 @@ impl Variables {
     }
 
     /// Applies the security settings that can change at any start.
-    pub(super) fn protect(&self, settings: &mut Settings) -> anyhow::Result<()> {
+    pub(super) fn apply_security_settings(&self, settings: &mut Settings) -> anyhow::Result<()> {
         settings.has_console &= self.switch("MINIO_BROWSER")? != Some(false);
         settings.s3.cors_origins = self.cors_origins()?;
         settings.s3.encrypts_all = self.switch("MINIO_KMS_AUTO_ENCRYPTION")? == Some(true);
@@ -153,7 +153,7 @@ impl Variables {
     }
 
     /// Returns only the variables that releases up to 0.20 used.
-    pub(super) fn of_older_store(&self) -> Self {
+    pub(super) fn for_legacy_store(&self) -> Self {
         let is_old = |name: &str| {
             let key = name.strip_suffix("_FILE").unwrap_or(name);
             ROOT_KEY.contains(&key)

@@ -28,7 +28,7 @@ pub(super) async fn review(
     buckets: &[String],
     volume: Option<&Volume>,
 ) -> anyhow::Result<Policies> {
-    let (metadata, mut doubtful) = (&admin.metadata, Policies::new());
+    let (metadata, mut suspect) = (&admin.metadata, Policies::new());
     if let Some(reviewed) = metadata.setting(SETTING).await? {
         return Ok(serde_json::from_str(&reviewed)?);
     }
@@ -45,27 +45,27 @@ pub(super) async fn review(
                 new.ok().and_then(|it| it.document),
             )
         });
-        let is_ours = old.as_ref() == Some(&text);
+        let is_old_translation = old.as_ref() == Some(&text);
         match new {
             Some(new) if new == text => {}
-            Some(new) if is_ours => {
+            Some(new) if is_old_translation => {
                 if let Err(error) = correct(admin, &bucket, new).await {
                     tracing::warn!(%error, bucket, "can't correct the bucket's policy; the next start tries again");
                     is_complete = false;
-                    doubtful.insert(bucket, text);
+                    suspect.insert(bucket, text);
                 }
             }
-            _ if is_ours || minio_policy::may_be_widened(&text) => {
-                doubtful.insert(bucket, text);
+            _ if is_old_translation || minio_policy::may_be_widened(&text) => {
+                suspect.insert(bucket, text);
             }
             _ => {}
         }
     }
     if is_complete {
-        let text = serde_json::to_string(&doubtful)?;
+        let text = serde_json::to_string(&suspect)?;
         let _repeated_after_a_failure = metadata.put_setting(SETTING, &text).await;
     }
-    Ok(doubtful)
+    Ok(suspect)
 }
 
 async fn stored(metadata: &Metadata) -> anyhow::Result<Policies> {
@@ -106,13 +106,13 @@ async fn correct(admin: &Admin, bucket: &str, policy: String) -> anyhow::Result<
 /// Returns a finding that lists the suspect policies still in force.
 pub(super) async fn finding(
     metadata: &Metadata,
-    mut doubtful: Policies,
+    mut suspect: Policies,
 ) -> anyhow::Result<Option<Finding>> {
-    if !doubtful.is_empty() {
+    if !suspect.is_empty() {
         let now = stored(metadata).await?;
-        doubtful.retain(|bucket, text| now.get(bucket) == Some(text));
+        suspect.retain(|bucket, text| now.get(bucket) == Some(text));
     }
-    let names = Vec::from_iter(doubtful.into_keys()).join(", ");
+    let names = Vec::from_iter(suspect.into_keys()).join(", ");
     Ok((!names.is_empty()).then(|| {
         Finding::new(
             Severity::Warning,

@@ -27,7 +27,7 @@ pub(crate) enum Drives<'a> {
 impl Drives<'_> {
     /// Returns the drives of all regions, for the gateway. Blocks that it reads from another region
     /// are cached on its own region's nodes (the *spool*).
-    pub(super) fn of_all_regions(self, cluster: &Cluster) -> Arc<dyn FragmentStore> {
+    pub(super) fn store_for_all_regions(self, cluster: &Cluster) -> Arc<dyn FragmentStore> {
         match self {
             Self::Local(node) => node.fragments(),
             Self::Remote(nodes) => Arc::new(nodes.spooling_in(cluster.region.clone())),
@@ -35,7 +35,7 @@ impl Drives<'_> {
     }
 
     /// Returns the drives of this process's region, which its worker maintains.
-    pub(super) fn of_region(self, cluster: &Cluster) -> Arc<dyn FragmentStore> {
+    pub(super) fn store_for_region(self, cluster: &Cluster) -> Arc<dyn FragmentStore> {
         match self {
             Self::Local(node) => node.fragments(),
             Self::Remote(nodes) => Arc::new(nodes.in_region(cluster.region.clone())),
@@ -57,7 +57,7 @@ impl Drives<'_> {
         cluster: &Cluster,
     ) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync> {
         match self {
-            Self::Local(node) => journal::kept_on(&node.store, &cluster.metadata),
+            Self::Local(node) => journal::file_stores_in_use(&node.store, &cluster.metadata),
             Self::Remote(_) => Arc::new(Vec::new),
         }
     }

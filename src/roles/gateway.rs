@@ -51,7 +51,7 @@ pub(crate) struct Gateway {
     outcome_reader: JoinHandle<()>,
     pub(super) has_shared_compat: Arc<AtomicBool>,
     compat_reader: JoinHandle<()>,
-    debts: JoinHandle<()>,
+    damage_reports: JoinHandle<()>,
 }
 
 impl Gateway {
@@ -60,9 +60,9 @@ impl Gateway {
         let (cluster, settings) = (parts.cluster, parts.settings);
         let (metadata, clock) = (&cluster.metadata, &cluster.clock);
         let metrics = Metrics::new();
-        let (reporter, debts) = DebtReporter::new(Arc::clone(clock), metrics.clone());
+        let (reporter, damage_reports) = DebtReporter::new(Arc::clone(clock), metrics.clone());
         let blobs = Blobs::new(
-            parts.drives.of_all_regions(cluster),
+            parts.drives.store_for_all_regions(cluster),
             Arc::new(codec()),
             &holdfast_erasure::Config {
                 memory_budget_bytes: settings.memory_budget_bytes,
@@ -119,7 +119,7 @@ impl Gateway {
             rate_limits,
             has_shared_compat: Arc::clone(&compat.is_on),
             compat_reader: tokio::spawn(compat.run()),
-            debts: tokio::spawn(DebtWriter::run(debts, metadata.clone())),
+            damage_reports: tokio::spawn(DebtWriter::run(damage_reports, metadata.clone())),
         })
     }
 
@@ -207,7 +207,7 @@ impl Gateway {
     /// reporter ends only with the last one.
     pub(super) async fn stop(self) {
         drop((self.operations, self.blobs));
-        if tokio::time::timeout(DEBTS_DEADLINE, self.debts)
+        if tokio::time::timeout(DAMAGE_REPORTS_DEADLINE, self.damage_reports)
             .await
             .is_err()
         {
@@ -254,4 +254,4 @@ const S3_SERVICE: &str = "s3";
 const DRAIN_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a shutdown waits for damage reports to be written. It is short, because later reads
 /// find the damage again.
-const DEBTS_DEADLINE: Duration = Duration::from_millis(500);
+const DAMAGE_REPORTS_DEADLINE: Duration = Duration::from_millis(500);

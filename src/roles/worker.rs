@@ -36,9 +36,9 @@ pub(crate) struct Worker {
     /// Writes the journal's last segment at shutdown.
     journal: Option<JournalWriter>,
     pub(crate) upkeep: Arc<Maintenance>,
-    pub(crate) placing: PlacementHandles,
+    pub(crate) placement: PlacementHandles,
     pub(crate) spread: SpreadHandle,
-    pub(crate) checking: IntegrityHandles,
+    pub(crate) integrity: IntegrityHandles,
     pub(crate) lifecycle: watch::Receiver<LifecycleReport>,
     pub(crate) webhooks: WebhookBoard,
 }
@@ -93,14 +93,14 @@ impl Worker {
         for record in metadata.drive_records().await? {
             host.set_draining(record.id, record.duty == DriveDuty::Draining);
         }
-        let placing = start_placing(&workers, context, config);
-        let checking = start_checking(&workers, context, config, &placing.repair);
+        let placement = start_placement_workers(&workers, context, config);
+        let integrity = start_integrity_workers(&workers, context, config, &placement.repair);
         let (spreader, spread) = Spreader::new(
             metadata.clone(),
             context.gateway.blobs.clone(),
             Arc::clone(&context.fragments),
-            placing.repair.clone(),
-            checking.risk.clone(),
+            placement.repair.clone(),
+            integrity.risk.clone(),
         );
         workers.start(spreader);
         let (lifecycle, lifecycle_report) = Lifecycle::new(metadata.clone());
@@ -114,15 +114,15 @@ impl Worker {
             context.gateway.links.clone(),
             context.cluster.first_region.clone(),
         ));
-        start_chores(&workers, context, config);
+        start_cleanup(&workers, context, config);
         start_drills(&workers, context);
         let webhooks = start_webhooks(&workers, context, config);
-        let drives = start_drive_set(&workers, context, config, &placing.drain, host);
+        let drives = start_drive_set(&workers, context, config, &placement.drain, host);
         let upkeep = Arc::new(Maintenance {
             metadata: metadata.clone(),
             workers: workers.table(),
-            repair: placing.repair.clone(),
-            drain: placing.drain.clone(),
+            repair: placement.repair.clone(),
+            drain: placement.drain.clone(),
             drives,
             clock: Arc::clone(&context.cluster.clock),
         });
@@ -132,9 +132,9 @@ impl Worker {
                 .map(|region| start_journal(&workers, context, config, region)),
             workers,
             upkeep,
-            placing,
+            placement,
             spread,
-            checking,
+            integrity,
             lifecycle: lifecycle_report,
             webhooks,
         })
@@ -145,7 +145,7 @@ impl Worker {
         if let Some(journal) = self.journal {
             flush_journal(journal).await;
         }
-        if !self.workers.stop(DEADLINE).await {
+        if !self.workers.stop(STOP_DEADLINE).await {
             tracing::warn!("background work was interrupted; it continues at the next start");
         }
     }
@@ -168,11 +168,11 @@ fn start_journal(
     workers: &Workers,
     context: &WorkerContext<'_>,
     config: &WorkerConfig,
-    region: JournalDrives,
+    drives: JournalDrives,
 ) -> JournalWriter {
-    workers.start(JournalWriter::new(region.clone(), context.cluster.id));
-    workers.start(JournalMaintenance::new(region.clone(), config));
-    JournalWriter::new(region, context.cluster.id)
+    workers.start(JournalWriter::new(drives.clone(), context.cluster.id));
+    workers.start(JournalMaintenance::new(drives.clone(), config));
+    JournalWriter::new(drives, context.cluster.id)
 }
 
 /// Writes the pending changes to the journal at shutdown.
@@ -202,7 +202,7 @@ fn start_drills(workers: &Workers, context: &WorkerContext<'_>) {
     workers.start(DrillWorker::new(metadata, Box::new(journal), folder));
 }
 
-fn start_placing(
+fn start_placement_workers(
     workers: &Workers,
     context: &WorkerContext<'_>,
     config: &WorkerConfig,
@@ -232,7 +232,7 @@ fn start_placing(
     );
     let (reencoder, reencode) =
         Reencoder::new(metadata.clone(), blobs.clone(), cluster.region.clone());
-    let gone_after = Duration::from_secs(config.drive_gone_seconds);
+    let lost_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(reencoder);
     let grace = Duration::from_secs(config.garbage_grace_seconds);
     let repairer = repairer.with_sweep_policy(SweepPolicy::new(blobs.clone(), grace));
@@ -241,9 +241,9 @@ fn start_placing(
         let helper = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));
         workers.start(helper.beside(workers));
     }
-    let zone_gone_after = Duration::from_secs(config.zone_gone_seconds);
-    let lost = LostDrives::new(metadata.clone(), fragments, gone_after);
-    workers.start(lost.with_zones(zone_gone_after));
+    let zone_lost_after = Duration::from_secs(config.zone_gone_seconds);
+    let lost = LostDrives::new(metadata.clone(), fragments, lost_after);
+    workers.start(lost.with_zones(zone_lost_after));
     workers.start(drainer);
     workers.start(rebalancer);
     PlacementHandles {
@@ -254,7 +254,7 @@ fn start_placing(
     }
 }
 
-fn start_checking(
+fn start_integrity_workers(
     workers: &Workers,
     context: &WorkerContext<'_>,
     config: &WorkerConfig,
@@ -271,7 +271,7 @@ fn start_checking(
         config.parity_share,
         Duration::from_secs(config.parity_period_seconds),
     );
-    let (comparison, inventory) = Inventory::new(
+    let (inventory_worker, inventory) = Inventory::new(
         metadata.clone(),
         fragments,
         Arc::clone(clock),
@@ -282,7 +282,7 @@ fn start_checking(
     workers.start(census.again_on(repair.changes()));
     workers.start(sampler);
     workers.start(parity_sampler);
-    workers.start(comparison.with_marks(context.marks.clone()));
+    workers.start(inventory_worker.with_marks(context.marks.clone()));
     IntegrityHandles {
         risk,
         marks: context.marks.clone(),
@@ -293,7 +293,7 @@ fn start_checking(
 }
 
 /// Starts the maintenance workers that remove or refresh expired rows and data.
-fn start_chores(workers: &Workers, context: &WorkerContext<'_>, config: &WorkerConfig) {
+fn start_cleanup(workers: &Workers, context: &WorkerContext<'_>, config: &WorkerConfig) {
     let (cluster, blobs) = (context.cluster, &context.gateway.blobs);
     let metadata = &cluster.metadata;
     let grace = Duration::from_secs(config.garbage_grace_seconds);
@@ -348,11 +348,11 @@ fn start_drive_set(
         workers: workers.clone(),
         changing: tokio::sync::Mutex::new(()),
     });
-    let gone_after = Duration::from_secs(config.drive_gone_seconds);
+    let lost_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(RetireDrives::new(
         Arc::clone(&drives),
         drain.clone(),
-        gone_after,
+        lost_after,
     ));
     drives
 }
@@ -369,4 +369,4 @@ pub(crate) fn this_process() -> String {
 const FLUSH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long a shutdown waits for background work. Steps are normally far shorter.
-const DEADLINE: Duration = Duration::from_secs(10);
+const STOP_DEADLINE: Duration = Duration::from_secs(10);

@@ -32,7 +32,7 @@ pub(crate) struct Banner {
     /// Number of online drives that uploads need: while the server runs, and at startup.
     needed_drives: (usize, usize),
     /// The protection that the store provides. Set once the roles have started.
-    pub(crate) promise: Option<ProtectionView>,
+    pub(crate) protection_view: Option<ProtectionView>,
     drives: Vec<String>,
     offline: usize,
     key: Source,
@@ -43,7 +43,7 @@ pub(crate) struct Banner {
     pub(crate) minio_volume: Vec<String>,
     /// Whether this is `holdfast server`, whose operator has chosen the disks and may have real
     /// data on them.
-    pub(crate) is_in_place_of_minio: bool,
+    pub(crate) replaces_minio: bool,
     /// A note about a development build. Empty in a release build.
     build: Vec<String>,
     /// The command that starts this binary.
@@ -61,15 +61,15 @@ impl Banner {
         let (mut drives, mut offline) = (Vec::new(), 0);
         for drive in &prepared.drives {
             // The mount point of a disk that is not mounted says nothing about that disk.
-            let is_there = read_identity(&drive.path).is_ok_and(|it| it.drive == drive.id);
-            let disk = file_systems.disk(drive.id).filter(|_| is_there);
+            let is_online = read_identity(&drive.path).is_ok_and(|it| it.drive == drive.id);
+            let disk = file_systems.disk(drive.id).filter(|_| is_online);
             let note = match &disk {
                 Some(_) if disk == system_disk => " (system disk)",
-                None if !is_there => " (offline)",
+                None if !is_online => " (offline)",
                 _ => "",
             };
             drives.push(format!("{}{note}", drive.path.display()));
-            offline += usize::from(!is_there);
+            offline += usize::from(!is_online);
         }
         drives.sort();
         // The default policy may have been given another layout since the first start.
@@ -100,7 +100,7 @@ impl Banner {
             layout,
             needed_drives: needed_drives(prepared, write_quorum.unwrap_or(layout.write_quorum()))
                 .await,
-            promise: None,
+            protection_view: None,
             drives,
             offline,
             key: prepared.root.source.clone(),
@@ -111,7 +111,7 @@ impl Banner {
             },
             relaxed_for_minio: settings.s3.relaxed_for_minio(),
             minio_volume: Vec::new(),
-            is_in_place_of_minio: false,
+            replaces_minio: false,
             build: Vec::from_iter(cfg!(debug_assertions).then(|| DEV_BUILD.to_owned())),
             program: program(),
         }
@@ -139,7 +139,7 @@ impl Banner {
             ("layout", self.protection()),
             ("buckets", buckets_shown.collect()),
             ("admin", vec![self.admin_url.clone()]),
-            ("root key", vec![self.key_place()]),
+            ("root key", vec![self.key_source()]),
             ("console", self.console.clone()),
             ("as MinIO", self.relaxed_for_minio.clone()),
             ("MinIO", self.minio_volume.clone()),
@@ -158,12 +158,12 @@ impl Banner {
     }
 
     fn is_one_disk(&self) -> bool {
-        let promise = self.promise.as_ref();
-        promise.is_some_and(|it| it.shared_disks == Some(1))
+        let protection_view = self.protection_view.as_ref();
+        protection_view.is_some_and(|it| it.shared_disks == Some(1))
     }
 
     fn drive_lines(&self) -> Vec<String> {
-        match self.is_one_disk() && self.is_in_place_of_minio && self.offline == 0 {
+        match self.is_one_disk() && self.replaces_minio && self.offline == 0 {
             true => vec![format!(
                 "one disk, with {}",
                 count(self.drives.len() as u64, "folder")
@@ -175,9 +175,9 @@ impl Banner {
     fn protection(&self) -> Vec<String> {
         let layout = self.layout;
         let usable = 100 * u32::from(layout.k()) / u32::from(layout.width());
-        let mut lines =
-            (self.promise.as_ref()).map_or_else(|| vec![layout.to_string()], ProtectionView::lines);
-        if self.is_one_disk() && self.is_in_place_of_minio {
+        let mut lines = (self.protection_view.as_ref())
+            .map_or_else(|| vec![layout.to_string()], ProtectionView::lines);
+        if self.is_one_disk() && self.replaces_minio {
             lines.push(format!("{usable}% of its space is usable. Keep a backup on another disk: see backup-and-restore.md."));
         } else if layout.m() > 0 {
             let (running, at_start) = self.needed_drives;
@@ -189,7 +189,7 @@ impl Banner {
                 "Uploads need {running} drives online{start}. {usable}% of the raw space is usable."
             ));
         }
-        if self.is_one_disk() && !self.is_in_place_of_minio {
+        if self.is_one_disk() && !self.replaces_minio {
             let advice =
                 "For real data, start a new store with one drive folder per disk: see --help.";
             lines.push(advice.to_owned());
@@ -203,11 +203,11 @@ impl Banner {
         lines
     }
 
-    fn key_place(&self) -> String {
+    fn key_source(&self) -> String {
         match &self.key {
             Source::Environment => format!("from {}", self.key_variables.join(" and ")),
-            Source::Kept(file) => file.display().to_string(),
-            Source::Made(file) => format!("{} (created)", file.display()),
+            Source::Existing(file) => file.display().to_string(),
+            Source::Created(file) => format!("{} (created)", file.display()),
         }
     }
 
@@ -218,7 +218,7 @@ impl Banner {
             Source::Environment => format!(
                 "export AWS_ACCESS_KEY_ID=\"${access_key}\" AWS_SECRET_ACCESS_KEY=\"${secret_key}\""
             ),
-            Source::Kept(file) | Source::Made(file) => format!(". {}", shell(file)),
+            Source::Existing(file) | Source::Created(file) => format!(". {}", shell(file)),
         };
         let aws = format!("aws --endpoint-url {s3} --region {region} s3");
         let use_s3 = match buckets.first() {
@@ -301,7 +301,7 @@ mod tests {
             data: "/d".to_owned(),
             layout: layout.parse().unwrap(),
             needed_drives: (2, 2),
-            promise: Some(ProtectionView {
+            protection_view: Some(ProtectionView {
                 layout: layout.to_owned(),
                 shared_disks,
                 survives: Some(1),
@@ -317,10 +317,10 @@ mod tests {
             key_variables: [ACCESS_KEY, SECRET_KEY],
             relaxed_for_minio: Vec::new(),
             minio_volume: Vec::new(),
-            is_in_place_of_minio: false,
+            replaces_minio: false,
             build: Vec::new(),
             program: "holdfast".to_owned(),
-            key: Source::Made("/it's/root-key.env".into()),
+            key: Source::Created("/it's/root-key.env".into()),
         }
     }
 

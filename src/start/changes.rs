@@ -25,7 +25,7 @@ use crate::start::drives::open;
 const POLL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(5);
 
-pub(super) struct Changes {
+pub(super) struct StartupChanges {
     pub(super) metadata: Metadata,
     pub(super) store: Arc<LocalStore>,
     pub(super) drives: DriveChanges,
@@ -34,7 +34,7 @@ pub(super) struct Changes {
     pub(super) root: AccessKey,
 }
 
-impl Changes {
+impl StartupChanges {
     /// Commits the changes now, or returns a task that commits them once the store is writable.
     pub(super) async fn apply(self) -> anyhow::Result<Option<AbortOnDropHandle<()>>> {
         if !self.is_read_only() {

@@ -50,8 +50,8 @@ impl Drop for DataFolder {
 
 impl DataFolder {
     /// Locks the folder, creating it if necessary.
-    pub(crate) fn take(root: &Path) -> anyhow::Result<Self> {
-        make_folder(root)
+    pub(crate) fn lock(root: &Path) -> anyhow::Result<Self> {
+        create_private_folder(root)
             .with_context(|| format!("can't create the data folder {}", root.display()))?;
         let root = fs::canonicalize(root)
             .with_context(|| format!("can't open the data folder {}", root.display()))?;
@@ -88,14 +88,14 @@ impl DataFolder {
     }
 
     /// Creates the database's folder.
-    pub(crate) fn make_database_folder(&self) -> anyhow::Result<()> {
+    pub(crate) fn create_database_folder(&self) -> anyhow::Result<()> {
         let folder = self.root.join("metadata");
-        make_folder(&folder).with_context(|| format!("can't create {}", folder.display()))
+        create_private_folder(&folder).with_context(|| format!("can't create {}", folder.display()))
     }
 
     /// The marker file that records a finished first start.
     pub(crate) fn marker(&self) -> Marker {
-        Marker::of(&self.root)
+        Marker::in_folder(&self.root)
     }
 
     /// The file of the master keys.
@@ -115,7 +115,7 @@ pub(crate) fn has_store(root: &Path) -> bool {
     let entries = fs::read_dir(root.join(DRIVES)).into_iter().flatten();
     let mut drives = entries.flatten().map(|entry| entry.path());
     database_file(root).exists()
-        || Marker::of(root).path().is_file()
+        || Marker::in_folder(root).path().is_file()
         || drives.any(|path| read_identity(&path).is_ok())
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn ignore_in_git(folder: &Path) {
 }
 
 /// Durably creates a folder that only its owner may enter, because it holds keys and users' data.
-fn make_folder(folder: &Path) -> io::Result<()> {
+fn create_private_folder(folder: &Path) -> io::Result<()> {
     durable::create_folders(folder, 0o700)
 }
 
@@ -170,7 +170,7 @@ fn lock(root: &Path) -> anyhow::Result<File> {
             bail!(
                 "the data folder {} is in use by another holdfast process{}",
                 root.display(),
-                holder_words(&holder)
+                holder_description(&holder)
             );
         }
         Err(error) => {
@@ -183,7 +183,7 @@ fn lock(root: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
-fn holder_words(holder: &str) -> String {
+fn holder_description(holder: &str) -> String {
     match holder.trim().parse::<u32>() {
         Ok(pid) => format!(" (process {pid})"),
         Err(_) => String::new(),
@@ -200,7 +200,7 @@ mod tests {
     fn a_folder_is_made_for_us_alone() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a/b");
-        let data = DataFolder::take(&path).unwrap();
+        let data = DataFolder::lock(&path).unwrap();
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         assert_eq!(
@@ -212,8 +212,8 @@ mod tests {
     #[test]
     fn two_processes_can_not_have_it() {
         let folder = tempfile::tempdir().unwrap();
-        let first = DataFolder::take(folder.path()).unwrap();
-        let message = DataFolder::take(folder.path()).unwrap_err().to_string();
+        let first = DataFolder::lock(folder.path()).unwrap();
+        let message = DataFolder::lock(folder.path()).unwrap_err().to_string();
         assert!(
             message.contains("is in use by another holdfast process"),
             "{message}"
@@ -225,7 +225,7 @@ mod tests {
         // A forked child holds such a duplicate until it executes its own program.
         let _inherited = first.lock.try_clone().unwrap();
         drop(first);
-        DataFolder::take(folder.path()).unwrap();
+        DataFolder::lock(folder.path()).unwrap();
     }
 
     #[test]
@@ -233,7 +233,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         fs::write(&path, "x").unwrap();
-        assert!(DataFolder::take(&path).is_err());
+        assert!(DataFolder::lock(&path).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"x");
     }
 }

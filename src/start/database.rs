@@ -22,7 +22,7 @@ impl Database {
     /// Returns the database of the store in `data`, which may not exist yet. Fails if an embedded
     /// store is given a URL, or a PostgreSQL store is given none. Otherwise an empty database would
     /// be created in place of the real one.
-    pub(crate) fn of(data: &DataFolder, url: Option<PostgresUrl>) -> anyhow::Result<Self> {
+    pub(crate) fn resolve(data: &DataFolder, url: Option<PostgresUrl>) -> anyhow::Result<Self> {
         let marker = data.marker();
         let marked = marker
             .read()
@@ -71,19 +71,22 @@ mod tests {
     #[test]
     fn a_store_stays_with_its_database() {
         let folder = tempfile::tempdir().unwrap();
-        let data = DataFolder::take(folder.path()).unwrap();
+        let data = DataFolder::lock(folder.path()).unwrap();
         let url: PostgresUrl = "postgres://me:s3cret@db/h".parse().unwrap();
         let cluster = ClusterId::generate();
         let embedded = Database::Embedded(data.database());
         let postgres = Database::Postgres(url.clone());
-        let refused = |url| Database::of(&data, url).unwrap_err().to_string();
+        let refused = |url| Database::resolve(&data, url).unwrap_err().to_string();
 
-        assert_eq!(Database::of(&data, None).unwrap(), embedded);
-        assert_eq!(Database::of(&data, Some(url.clone())).unwrap(), postgres);
+        assert_eq!(Database::resolve(&data, None).unwrap(), embedded);
+        assert_eq!(
+            Database::resolve(&data, Some(url.clone())).unwrap(),
+            postgres
+        );
 
         // The marker format of earlier releases.
         std::fs::write(data.marker().path(), format!("cluster {cluster}\n")).unwrap();
-        assert_eq!(Database::of(&data, None).unwrap(), embedded);
+        assert_eq!(Database::resolve(&data, None).unwrap(), embedded);
         let message = refused(Some(url.clone()));
         assert!(
             message.contains("is in") && message.contains("--into"),
@@ -93,11 +96,14 @@ mod tests {
 
         data.marker().write(cluster, true).unwrap();
         assert!(refused(None).contains("HOLDFAST_METADATA_URL"));
-        assert_eq!(Database::of(&data, Some(url.clone())).unwrap(), postgres);
+        assert_eq!(
+            Database::resolve(&data, Some(url.clone())).unwrap(),
+            postgres
+        );
 
         // Simulate a first start that was interrupted before it wrote its marker.
         std::fs::remove_file(data.marker().path()).unwrap();
-        data.make_database_folder().unwrap();
+        data.create_database_folder().unwrap();
         std::fs::write(data.database(), "").unwrap();
         assert!(refused(Some(url)).contains("holdfast.db"));
     }

@@ -33,14 +33,14 @@ use serde::{Deserialize, Serialize};
 
 use super::data_folder::{DataFolder, has_store, original};
 use super::drives::adoption::{self, Adoption};
-use super::settings::Asked;
+use super::settings::RequestedSettings;
 use crate::config::{DEFAULT_DRIVES, MAX_DRIVES, check_drives, layout_for};
 use crate::start::drives::{folders, links};
 
 /// The settings that the first start fixes permanently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Fixed {
+pub(crate) struct FixedSettings {
     pub(crate) cluster: ClusterId,
     pub(crate) region: Region,
     #[serde(with = "layout_text")]
@@ -53,41 +53,45 @@ pub(crate) const SETTING: &str = "cluster";
 
 /// Rejects an invalid first start in the data folder `root`, before anything is created. An
 /// existing store always passes, even if only its listed drives are left.
-pub(crate) fn check_plan(root: &Path, asked: &Asked) -> anyhow::Result<()> {
-    if is_new(root, asked) {
-        plan_store(root, asked)?;
+pub(crate) fn check_plan(root: &Path, requested: &RequestedSettings) -> anyhow::Result<()> {
+    if is_new(root, requested) {
+        plan_store(root, requested)?;
     }
     Ok(())
 }
 
-pub(super) fn is_new(root: &Path, asked: &Asked) -> bool {
+pub(super) fn is_new(root: &Path, requested: &RequestedSettings) -> bool {
     let is_drive = |folder: &PathBuf| read_identity(folder).is_ok();
-    !has_store(root) && !asked.folders.iter().any(is_drive)
+    !has_store(root) && !requested.folders.iter().any(is_drive)
 }
 
 /// The settings that a first start of `serve` in the data folder `root` would fix.
-fn plan_store(root: &Path, asked: &Asked) -> anyhow::Result<Fixed> {
-    plan(&Asked {
-        drives: Some(folders::check(root, asked)?),
-        ..asked.clone()
+fn plan_store(root: &Path, requested: &RequestedSettings) -> anyhow::Result<FixedSettings> {
+    plan(&RequestedSettings {
+        drives: Some(folders::check(root, requested)?),
+        ..requested.clone()
     })
 }
 
-fn plan(asked: &Asked) -> anyhow::Result<Fixed> {
-    let drives = asked.drives.unwrap_or(DEFAULT_DRIVES);
-    let layout = asked.layout.unwrap_or(layout_for(drives));
+fn plan(requested: &RequestedSettings) -> anyhow::Result<FixedSettings> {
+    let drives = requested.drives.unwrap_or(DEFAULT_DRIVES);
+    let layout = requested.layout.unwrap_or(layout_for(drives));
     check_drives(drives, layout).map_err(anyhow::Error::msg)?;
-    Ok(Fixed {
+    Ok(FixedSettings {
         cluster: ClusterId::generate(),
-        region: planned_region(asked)?,
+        region: planned_region(requested)?,
         layout,
         drives,
     })
 }
 
 /// The region that a first start would fix.
-pub(super) fn planned_region(asked: &Asked) -> anyhow::Result<Region> {
-    match asked.region.as_ref().or(asked.region_variable.as_ref()) {
+pub(super) fn planned_region(requested: &RequestedSettings) -> anyhow::Result<Region> {
+    match requested
+        .region
+        .as_ref()
+        .or(requested.region_variable.as_ref())
+    {
         Some(region) => Ok(region.clone()),
         None => Region::parse(DEFAULT_REGION).context("the default region"),
     }
@@ -95,40 +99,40 @@ pub(super) fn planned_region(asked: &Asked) -> anyhow::Result<Region> {
 
 /// Returns the settings that the first start of a cluster would fix. A cluster's drives are added
 /// with its nodes.
-pub(crate) fn plan_cluster(asked: &Asked) -> anyhow::Result<Fixed> {
-    if asked.drives.is_some() {
+pub(crate) fn plan_cluster(requested: &RequestedSettings) -> anyhow::Result<FixedSettings> {
+    if requested.drives.is_some() {
         bail!(
             "cluster.drives is for `holdfast serve`: remove it, and list each node's folders in storage_node.drives"
         );
     }
-    Ok(Fixed {
-        drives: OF_NODES,
-        ..plan(&Asked {
+    Ok(FixedSettings {
+        drives: ON_STORAGE_NODES,
+        ..plan(&RequestedSettings {
             drives: Some(MAX_DRIVES),
-            ..asked.clone()
+            ..requested.clone()
         })?
     })
 }
 
 /// The value of `drives` for a store whose drives are on storage nodes.
-const OF_NODES: u16 = 0;
+const ON_STORAGE_NODES: u16 = 0;
 
-impl Fixed {
+impl FixedSettings {
     /// Whether the drives are on storage nodes rather than in this process.
-    pub(crate) const fn is_of_nodes(&self) -> bool {
-        self.drives == OF_NODES
+    pub(crate) const fn has_storage_nodes(&self) -> bool {
+        self.drives == ON_STORAGE_NODES
     }
 
     /// Returns the same settings for a store whose drives are on storage nodes.
-    pub(crate) fn on_nodes(&self) -> Self {
+    pub(crate) fn with_storage_nodes(&self) -> Self {
         Self {
-            drives: OF_NODES,
+            drives: ON_STORAGE_NODES,
             ..self.clone()
         }
     }
 
     /// Reads the fixed settings from a database. Returns `None` if it is empty.
-    pub(crate) async fn of(metadata: &Metadata) -> anyhow::Result<Option<Self>> {
+    pub(crate) async fn load(metadata: &Metadata) -> anyhow::Result<Option<Self>> {
         let text = metadata.setting(SETTING).await?;
         text.map(|text| Self::parse(&text)).transpose()
     }
@@ -141,26 +145,26 @@ impl Fixed {
 
 /// Stores the settings of a new cluster, or returns those of an existing one. Fails if different
 /// settings are requested, or if the database belongs to a single-process store.
-pub(crate) async fn settle_cluster(
+pub(crate) async fn fix_cluster_settings(
     metadata: &Metadata,
-    planned: &Fixed,
-    asked: &Asked,
-) -> anyhow::Result<Fixed> {
+    planned: &FixedSettings,
+    requested: &RequestedSettings,
+) -> anyhow::Result<FixedSettings> {
     let text = serde_json::to_string(planned)?;
     let fixed = metadata.fix_setting(SETTING, &text).await?;
-    let fixed = Fixed::parse(&fixed)?;
-    if !fixed.is_of_nodes() {
+    let fixed = FixedSettings::parse(&fixed)?;
+    if !fixed.has_storage_nodes() {
         bail!(
             "this database belongs to a single-machine store (`holdfast serve`). Use another database \
              for the cluster, or stop that store and convert it with `holdfast admin \
              metadata move --into URL --node NAME --zone ZONE`"
         );
     }
-    let asked = Asked {
+    let requested = RequestedSettings {
         region: None,
-        ..asked.clone()
+        ..requested.clone()
     };
-    refuse_changes(&fixed, &asked, Path::new("this cluster"))?;
+    refuse_changes(&fixed, &requested, Path::new("this cluster"))?;
     Ok(fixed)
 }
 
@@ -168,8 +172,8 @@ pub(crate) async fn settle_cluster(
 /// with one that was added.
 pub(crate) async fn region(
     metadata: &Metadata,
-    fixed: &Fixed,
-    asked: &Asked,
+    fixed: &FixedSettings,
+    requested: &RequestedSettings,
 ) -> anyhow::Result<Region> {
     let added = metadata.regions().await?;
     let mut known = vec![fixed.region.clone()];
@@ -182,7 +186,7 @@ pub(crate) async fn region(
             known.join(", ")
         )
     };
-    match (&asked.region, &asked.region_variable) {
+    match (&requested.region, &requested.region_variable) {
         (Some(region), _) if !known.contains(region) => unknown(region),
         (Some(region), _) => Ok(region.clone()),
         (None, Some(region)) if known.contains(region) => Ok(region.clone()),
@@ -237,11 +241,11 @@ fn other_database(path: &Path, identity: DriveIdentity) -> anyhow::Error {
 
 /// Stores the settings of a new store, or returns those of an existing one. Fails if different
 /// settings are requested.
-pub(crate) async fn settle(
+pub(crate) async fn fix_settings(
     metadata: &Metadata,
     data: &DataFolder,
-    asked: &Asked,
-) -> anyhow::Result<Fixed> {
+    requested: &RequestedSettings,
+) -> anyhow::Result<FixedSettings> {
     let fixed = match metadata.setting(SETTING).await? {
         Some(text) => text,
         None => {
@@ -252,23 +256,23 @@ pub(crate) async fn settle(
                     other_database(&path, identity)
                 });
             }
-            let text = serde_json::to_string(&plan_store(data.root(), asked)?)?;
-            links::replace(data, &folders::listed(asked))?;
+            let text = serde_json::to_string(&plan_store(data.root(), requested)?)?;
+            links::replace(data, &folders::listed(requested))?;
             metadata.fix_setting(SETTING, &text).await?
         }
     };
-    let fixed = Fixed::parse(&fixed)?;
-    if fixed.is_of_nodes() {
+    let fixed = FixedSettings::parse(&fixed)?;
+    if fixed.has_storage_nodes() {
         bail!(
             "this database belongs to a cluster, whose drives are on storage nodes: `holdfast \
              serve` needs a database of its own"
         );
     }
-    refuse_changes(&fixed, asked, data.root())?;
+    refuse_changes(&fixed, requested, data.root())?;
     if metadata.drives().await?.is_empty() {
-        confirm_folders(data, &fixed, asked)?;
+        confirm_folders(data, &fixed, requested)?;
     }
-    if let Some(region) = &asked.region_variable
+    if let Some(region) = &requested.region_variable
         && *region != fixed.region
     {
         tracing::warn!(
@@ -283,15 +287,19 @@ pub(crate) async fn settle(
 /// Checks the folders just before they are formatted. After an interrupted first start, disks may
 /// have been unmounted, and the list may have been changed or omitted. If it was omitted, the links
 /// show which folders were meant.
-fn confirm_folders(data: &DataFolder, fixed: &Fixed, asked: &Asked) -> anyhow::Result<()> {
-    let mut asked = Asked {
+fn confirm_folders(
+    data: &DataFolder,
+    fixed: &FixedSettings,
+    requested: &RequestedSettings,
+) -> anyhow::Result<()> {
+    let mut requested = RequestedSettings {
         drives: Some(fixed.drives),
-        ..asked.clone()
+        ..requested.clone()
     };
-    if asked.folders.is_empty() {
-        asked.folders = links::targets(data);
+    if requested.folders.is_empty() {
+        requested.folders = links::targets(data);
     }
-    let count = asked.folders.len();
+    let count = requested.folders.len();
     if count != 0 && count != usize::from(fixed.drives) {
         bail!(
             "the first start in {} began with {} drives and was interrupted, and the list now has \
@@ -300,20 +308,24 @@ fn confirm_folders(data: &DataFolder, fixed: &Fixed, asked: &Asked) -> anyhow::R
             fixed.drives
         );
     }
-    folders::check(data.root(), &asked)?;
-    links::replace(data, &folders::listed(&asked))
+    folders::check(data.root(), &requested)?;
+    links::replace(data, &folders::listed(&requested))
 }
 
-fn refuse_changes(fixed: &Fixed, asked: &Asked, root: &Path) -> anyhow::Result<()> {
-    let refuse = |what: &str, fixed: String, asked: String| {
+fn refuse_changes(
+    fixed: &FixedSettings,
+    requested: &RequestedSettings,
+    root: &Path,
+) -> anyhow::Result<()> {
+    let refuse = |setting: &str, fixed: String, requested: String| {
         anyhow::anyhow!(
-            "{} was set up with {what} {fixed}, which is fixed at first start, so it can't \
-             be {asked}: leave the setting out, or use another --data folder for a new store",
+            "{} was set up with {setting} {fixed}, which is fixed at first start, so it can't \
+             be {requested}: leave the setting out, or use another --data folder for a new store",
             root.display()
         )
     };
-    match asked {
-        Asked {
+    match requested {
+        RequestedSettings {
             layout: Some(layout),
             ..
         } if *layout != fixed.layout => Err(refuse(
@@ -321,7 +333,7 @@ fn refuse_changes(fixed: &Fixed, asked: &Asked, root: &Path) -> anyhow::Result<(
             fixed.layout.to_string(),
             layout.to_string(),
         )),
-        Asked {
+        RequestedSettings {
             drives: Some(drives),
             ..
         } if *drives != fixed.drives => Err(refuse(
@@ -329,7 +341,7 @@ fn refuse_changes(fixed: &Fixed, asked: &Asked, root: &Path) -> anyhow::Result<(
             fixed.drives.to_string(),
             drives.to_string(),
         )),
-        Asked {
+        RequestedSettings {
             region: Some(region),
             ..
         } if *region != fixed.region => Err(refuse(
@@ -346,7 +358,7 @@ fn refuse_changes(fixed: &Fixed, asked: &Asked, root: &Path) -> anyhow::Result<(
 pub(super) async fn drives(
     metadata: &Metadata,
     data: &DataFolder,
-    fixed: &Fixed,
+    fixed: &FixedSettings,
 ) -> anyhow::Result<(Vec<FoundDrive>, DriveChanges)> {
     let known = metadata.drives().await?;
     if !known.is_empty() {
@@ -371,14 +383,14 @@ pub(super) async fn drives(
     if folders.is_empty() {
         folders = folders::numbered(data.root(), fixed.drives);
     }
-    let made = folders
+    let formatted = folders
         .iter()
-        .map(|folder| form(folder, fixed.cluster))
+        .map(|folder| format_or_reuse(folder, fixed.cluster))
         .collect::<anyhow::Result<Vec<FoundDrive>>>()?;
-    refuse_twins(&made)?;
-    record(metadata, fixed, &made).await?;
+    refuse_twins(&formatted)?;
+    record(metadata, fixed, &formatted).await?;
     original::remember(metadata, data.root()).await?;
-    Ok((made, DriveChanges::default()))
+    Ok((formatted, DriveChanges::default()))
 }
 
 /// Fails unless the data folder is the one whose drives the PostgreSQL database records. An
@@ -439,12 +451,12 @@ impl DriveChanges {
 }
 
 fn moved_drives(known: Vec<Drive>, found: &[FoundDrive]) -> Vec<Drive> {
-    let places: BTreeMap<DriveId, String> = found
+    let paths: BTreeMap<DriveId, String> = found
         .iter()
         .map(|drive| (drive.id, drive.path.display().to_string()))
         .collect();
     let moved = known.into_iter().filter_map(|drive| {
-        let path = places.get(&drive.id).filter(|path| **path != drive.path)?;
+        let path = paths.get(&drive.id).filter(|path| **path != drive.path)?;
         Some(Drive {
             path: path.clone(),
             ..drive
@@ -457,7 +469,7 @@ fn moved_drives(known: Vec<Drive>, found: &[FoundDrive]) -> Vec<Drive> {
 pub(crate) async fn finished(
     metadata: &Metadata,
     data: &DataFolder,
-) -> anyhow::Result<(Fixed, Vec<FoundDrive>)> {
+) -> anyhow::Result<(FixedSettings, Vec<FoundDrive>)> {
     let known = metadata.drives().await?;
     let (Some(text), false) = (metadata.setting(SETTING).await?, known.is_empty()) else {
         bail!(
@@ -465,14 +477,17 @@ pub(crate) async fn finished(
             data.root().display()
         );
     };
-    let fixed = Fixed::parse(&text)?;
+    let fixed = FixedSettings::parse(&text)?;
     let last_served = original::last_served(metadata, data, fixed.cluster, &known).await?;
     let drives = find(data.root(), fixed.cluster, &known, &last_served)?;
     Ok((fixed, links::resolve(data, drives)))
 }
 
 /// Creates the default policy for buckets, unless it exists.
-pub(crate) async fn default_policy(metadata: &Metadata, fixed: &Fixed) -> anyhow::Result<()> {
+pub(crate) async fn default_policy(
+    metadata: &Metadata,
+    fixed: &FixedSettings,
+) -> anyhow::Result<()> {
     if metadata.policy(DEFAULT_POLICY).await?.is_some() {
         return Ok(());
     }
@@ -486,7 +501,7 @@ pub(crate) async fn default_policy(metadata: &Metadata, fixed: &Fixed) -> anyhow
 }
 
 /// Formats a folder as a drive, or reuses the drive that an unfinished earlier start created there.
-fn form(path: &Path, cluster: ClusterId) -> anyhow::Result<FoundDrive> {
+fn format_or_reuse(path: &Path, cluster: ClusterId) -> anyhow::Result<FoundDrive> {
     let found = |id| FoundDrive {
         id,
         path: path.to_owned(),
@@ -511,8 +526,12 @@ fn form(path: &Path, cluster: ClusterId) -> anyhow::Result<FoundDrive> {
     }
 }
 
-async fn record(metadata: &Metadata, fixed: &Fixed, made: &[FoundDrive]) -> anyhow::Result<()> {
-    let rows = made
+async fn record(
+    metadata: &Metadata,
+    fixed: &FixedSettings,
+    formatted: &[FoundDrive],
+) -> anyhow::Result<()> {
+    let rows = formatted
         .iter()
         // The drive's real state, node and zone are recorded when it is first checked.
         .map(|drive| Drive {
@@ -534,7 +553,7 @@ async fn record(metadata: &Metadata, fixed: &Fixed, made: &[FoundDrive]) -> anyh
 }
 
 /// Returns the drives below a data folder and their cluster, or `None` if there are no drives.
-pub(crate) fn drives_there(
+pub(crate) fn present_drives(
     data: &DataFolder,
 ) -> anyhow::Result<Option<(ClusterId, Vec<FoundDrive>)>> {
     let found = identities(data.root())?;

@@ -22,7 +22,7 @@ use super::first_start::{self, FoundDrive};
 pub(crate) struct StoppedStore {
     /// The exclusive lock on the data folder.
     pub(crate) data: DataFolder,
-    _sole: Option<SoleServer>,
+    _database_lock: Option<SoleServer>,
     /// The metadata database.
     pub(crate) metadata: Metadata,
     /// The drives.
@@ -36,7 +36,7 @@ pub(crate) struct StoppedStore {
 /// Opens the store in a data folder. `url` is its PostgreSQL database, unless the metadata is
 /// embedded.
 pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Result<StoppedStore> {
-    let (database, marker) = (database_file(root), Marker::of(root));
+    let (database, marker) = (database_file(root), Marker::in_folder(root));
     if !database.exists() && !marker.path().exists() {
         bail!(
             "there is no store in {}: {} is not there",
@@ -44,14 +44,14 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
             database.display()
         );
     }
-    let data = DataFolder::take(root).with_context(|| {
+    let data = DataFolder::lock(root).with_context(|| {
         format!(
             "can't open the store in {} (to verify a running store, use `holdfast admin verify`)",
             root.display()
         )
     })?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-    let database = Database::of(&data, url)?;
+    let database = Database::resolve(&data, url)?;
     if let Database::Embedded(file) = &database
         && !file.exists()
     {
@@ -63,19 +63,19 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
             .await
             .map_err(|error| anyhow!("{database}: {error}"))
     };
-    let any = Region::parse(DEFAULT_REGION).context("the default region")?;
-    let mut metadata = open(any.clone()).await?;
+    let default_region = Region::parse(DEFAULT_REGION).context("the default region")?;
+    let mut metadata = open(default_region.clone()).await?;
     let (fixed, drives) = first_start::finished(&metadata, &data).await?;
-    if fixed.region != any {
+    if fixed.region != default_region {
         metadata.close().await;
         metadata = open(fixed.region.clone()).await?;
     }
     // Lock out any server, which would change the store during the inspection.
-    let sole = metadata.serve_alone().await?;
+    let database_lock = metadata.serve_alone().await?;
     let store = open_store(fixed.cluster, &fixed.region, &drives).await?;
     Ok(StoppedStore {
         data,
-        _sole: sole,
+        _database_lock: database_lock,
         metadata,
         store: Arc::new(store),
         region: fixed.region,
@@ -86,7 +86,7 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
 /// Opens the drives below a data folder, without any metadata. Each fragment records its own
 /// region.
 pub(crate) async fn open_drives(data: &DataFolder) -> anyhow::Result<LocalStore> {
-    let Some((cluster, drives)) = first_start::drives_there(data)? else {
+    let Some((cluster, drives)) = first_start::present_drives(data)? else {
         bail!("there is no drive in {}", data.drives().display());
     };
     let region = Region::parse(DEFAULT_REGION).context("the default region")?;

@@ -18,7 +18,7 @@ use holdfast_storage_node::{FileStoreFolder, LocalStore, ReadOnlyFileStore};
 use holdfast_types::{ClusterId, FileStore, FragmentStore as _};
 
 use super::data_folder::DataFolder;
-use super::first_start::{Fixed, SETTING};
+use super::first_start::{FixedSettings, SETTING};
 
 /// Brings the database up to date from the journal on the drives below the data folder. Must be
 /// called before the database is opened.
@@ -26,7 +26,7 @@ pub(crate) async fn restore(
     data: &DataFolder,
     permission: Permission,
 ) -> anyhow::Result<Recovered> {
-    let shelves = closed_shelves(data, FileStoreFolder::Metadata).await?;
+    let shelves = read_only_file_stores(data, FileStoreFolder::Metadata).await?;
     let recovered = recover(Recovery {
         database: data.database(),
         shelves,
@@ -59,7 +59,7 @@ pub(crate) async fn restore(
 }
 
 /// Starts writing the journal to the drives of `store`. With too few drives the store is read-only.
-pub(crate) async fn keep(
+pub(crate) async fn start(
     metadata: &Metadata,
     store: &Arc<LocalStore>,
     cluster: ClusterId,
@@ -77,7 +77,7 @@ pub(crate) async fn keep(
     let config = JournalConfig {
         cluster,
         size: journal_size::required(metadata).await?,
-        shelves: shelves_of(store),
+        shelves: sqlite_journal_stores(store),
         rebase_bytes: JournalConfig::REBASE_BYTES,
         check_every: JournalConfig::CHECK_EVERY,
     };
@@ -98,8 +98,8 @@ pub(crate) async fn end(
     let epoch = metadata.epoch().await?;
     let shelves = store.shelves(FileStoreFolder::Metadata);
     tokio::spawn(async move {
-        for untold in journal::end(shelves, cluster, epoch).await {
-            tracing::warn!("a drive still has an old journal of the metadata: {untold}");
+        for failure in journal::end(shelves, cluster, epoch).await {
+            tracing::warn!("a drive still has an old journal of the metadata: {failure}");
         }
     });
     Ok(())
@@ -107,18 +107,20 @@ pub(crate) async fn end(
 
 /// Returns a function that lists the drives' file stores for the SQLite journal. The list is empty
 /// if the metadata is in PostgreSQL, so any journal left from before a move is ignored.
-pub(crate) fn kept_on(
+pub(crate) fn file_stores_in_use(
     store: &Arc<LocalStore>,
     metadata: &Metadata,
 ) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync> {
     if metadata.is_embedded() {
-        shelves_of(store)
+        sqlite_journal_stores(store)
     } else {
         Arc::new(Vec::new)
     }
 }
 
-fn shelves_of(store: &Arc<LocalStore>) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync> {
+fn sqlite_journal_stores(
+    store: &Arc<LocalStore>,
+) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync> {
     let store = Arc::clone(store);
     Arc::new(move || store.shelves(FileStoreFolder::Metadata))
 }
@@ -127,16 +129,16 @@ fn shelves_of(store: &Arc<LocalStore>) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>
 ///
 /// A drive of another store is skipped if the database identifies this store's cluster. Otherwise
 /// this fails, because it is unknown whose metadata to restore.
-pub(crate) async fn closed_shelves(
+pub(crate) async fn read_only_file_stores(
     data: &DataFolder,
     folder: FileStoreFolder,
 ) -> anyhow::Result<Vec<Arc<dyn FileStore>>> {
     let drives = data.drives();
-    let looked = tokio::task::spawn_blocking(move || ReadOnlyFileStore::below(&drives, folder));
-    let (mut found, silent) = looked
+    let listing = tokio::task::spawn_blocking(move || ReadOnlyFileStore::below(&drives, folder));
+    let (mut found, unresponsive) = listing
         .await?
         .with_context(|| format!("can't read {}", data.drives().display()))?;
-    if let (true, [first, ..]) = (found.is_empty(), &silent[..])
+    if let (true, [first, ..]) = (found.is_empty(), &unresponsive[..])
         && !data.database().exists()
     {
         // The unresponsive drives may hold this store's metadata, so the store must not be treated
@@ -147,12 +149,14 @@ pub(crate) async fn closed_shelves(
             first.display()
         );
     }
-    let clusters: BTreeSet<ClusterId> =
-        found.iter().map(|shelf| shelf.identity().cluster).collect();
+    let clusters: BTreeSet<ClusterId> = found
+        .iter()
+        .map(|file_store| file_store.identity().cluster)
+        .collect();
     if clusters.len() > 1 {
         let fixed = setting_of(&data.database(), SETTING).await;
-        let fixed: Option<Fixed> = fixed.and_then(|text| serde_json::from_str(&text).ok());
-        let Some(Fixed { cluster, .. }) = fixed else {
+        let fixed: Option<FixedSettings> = fixed.and_then(|text| serde_json::from_str(&text).ok());
+        let Some(FixedSettings { cluster, .. }) = fixed else {
             bail!(
                 "{} has drives of several clusters ({}), and no database says which one \
                  is this store: unmount or unlink the drives of the others",
@@ -164,11 +168,11 @@ pub(crate) async fn closed_shelves(
                     .join(", ")
             );
         };
-        found.retain(|shelf| shelf.identity().cluster == cluster);
+        found.retain(|file_store| file_store.identity().cluster == cluster);
     }
-    found.sort_by_key(|shelf| shelf.identity().drive);
-    let shelf = |shelf| Arc::new(shelf) as Arc<dyn FileStore>;
-    Ok(found.into_iter().map(shelf).collect())
+    found.sort_by_key(|file_store| file_store.identity().drive);
+    let file_store = |file_store| Arc::new(file_store) as Arc<dyn FileStore>;
+    Ok(found.into_iter().map(file_store).collect())
 }
 
 #[cfg(test)]
@@ -182,10 +186,10 @@ mod tests {
     #[tokio::test]
     async fn a_drive_of_another_store_is_never_taken_for_ours() {
         let folder = tempfile::tempdir().unwrap();
-        let data = DataFolder::take(&folder.path().join("data")).unwrap();
-        data.make_database_folder().unwrap();
+        let data = DataFolder::lock(&folder.path().join("data")).unwrap();
+        data.create_database_folder().unwrap();
         assert!(
-            closed_shelves(&data, FileStoreFolder::Metadata)
+            read_only_file_stores(&data, FileStoreFolder::Metadata)
                 .await
                 .unwrap()
                 .is_empty()
@@ -196,7 +200,7 @@ mod tests {
         for (number, cluster) in [(0, theirs), (1, ours), (2, ours)] {
             format_drive(&data.drive(number + 1), cluster, ids[usize::from(number)]).unwrap();
         }
-        let refused = closed_shelves(&data, FileStoreFolder::Metadata)
+        let refused = read_only_file_stores(&data, FileStoreFolder::Metadata)
             .await
             .err()
             .unwrap()
@@ -206,7 +210,7 @@ mod tests {
         let region = Region::parse("us-east-1").unwrap();
         let metadata = Metadata::open(&config, region.clone(), Arc::new(SystemClock));
         let metadata = metadata.await.unwrap();
-        let fixed = Fixed {
+        let fixed = FixedSettings {
             cluster: ours,
             region,
             layout: "2+1".parse().unwrap(),
@@ -215,10 +219,10 @@ mod tests {
         let text = serde_json::to_string(&fixed).unwrap();
         metadata.fix_setting(SETTING, &text).await.unwrap();
         metadata.close().await;
-        let found = closed_shelves(&data, FileStoreFolder::Metadata)
+        let found = read_only_file_stores(&data, FileStoreFolder::Metadata)
             .await
             .unwrap();
-        let found: Vec<DriveId> = found.iter().map(|shelf| shelf.drive()).collect();
+        let found: Vec<DriveId> = found.iter().map(|file_store| file_store.drive()).collect();
         assert_eq!(found, ids[1..]);
     }
 }

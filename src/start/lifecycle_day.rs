@@ -12,7 +12,10 @@ use holdfast_workers::WorkerConfig;
 pub(crate) const LIFECYCLE_DAY_SECONDS: &str = "HOLDFAST_LIFECYCLE_DAY_SECONDS";
 
 /// Overrides the file's setting with the value from the environment.
-pub(super) fn over(set: Option<OsString>, file: WorkerConfig) -> anyhow::Result<WorkerConfig> {
+pub(super) fn with_environment(
+    set: Option<OsString>,
+    file: WorkerConfig,
+) -> anyhow::Result<WorkerConfig> {
     let Some(set) = set.filter(|set| !set.is_empty()) else {
         return Ok(file);
     };
@@ -52,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_environment_wins_and_nonsense_is_refused() {
-        let of = |set: &str| over(Some(set.into()), WorkerConfig::default());
+        let of = |set: &str| with_environment(Some(set.into()), WorkerConfig::default());
         assert_eq!(of("10").unwrap().lifecycle_day_seconds, Some(10));
         assert_eq!(of("2m").unwrap().lifecycle_day_seconds, Some(120));
         assert_eq!(of("").unwrap().lifecycle_day_seconds, None);
@@ -60,9 +63,11 @@ mod tests {
             lifecycle_day_seconds: Some(5),
             ..WorkerConfig::default()
         };
-        assert_eq!(over(None, file.clone()).unwrap(), file);
+        assert_eq!(with_environment(None, file.clone()).unwrap(), file);
         assert_eq!(
-            over(Some("7".into()), file).unwrap().lifecycle_day_seconds,
+            with_environment(Some("7".into()), file)
+                .unwrap()
+                .lifecycle_day_seconds,
             Some(7)
         );
         for bad in ["0", "-1", "a day", "86401", "1.5"] {

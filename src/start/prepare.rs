@@ -14,10 +14,10 @@ use holdfast_storage_node::folders::{FoundDrive, identities};
 use holdfast_types::{Clock, Region};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::changes::Changes;
+use super::changes::StartupChanges;
 use super::data_folder::DataFolder;
 use super::database::Database;
-use super::first_start::{self, Fixed};
+use super::first_start::{self, FixedSettings};
 use super::machine::clock::MachineClock;
 use super::root_key::{self, RootKey};
 use super::settings::Settings;
@@ -31,32 +31,33 @@ pub(crate) struct Prepared {
     pub(crate) metadata: Metadata,
     pub(crate) database: Database,
     /// The exclusive lock on the database, if other processes could also use it.
-    pub(crate) sole: Option<SoleServer>,
-    pub(crate) fixed: Fixed,
+    pub(crate) database_lock: Option<SoleServer>,
+    pub(crate) fixed: FixedSettings,
     pub(crate) drives: Vec<FoundDrive>,
     /// The opened drives.
     pub(crate) store: Arc<LocalStore>,
     pub(crate) root: RootKey,
     pub(crate) master_keys: Arc<MasterKeys>,
-    /// Set if the store is read-only: see [`Changes::apply`].
+    /// Set if the store is read-only: see [`StartupChanges::apply`].
     pub(crate) deferred_changes: Option<AbortOnDropHandle<()>>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
 /// Creates or opens the store: data folder, metadata, drives and root key. Any commit to an
-/// existing store must be made in [`Changes`], because the store may be read-only at this point.
+/// existing store must be made in [`StartupChanges`], because the store may be read-only at this
+/// point.
 pub(crate) async fn prepare(
     settings: &Settings,
     environment_key: Option<KeyPair>,
 ) -> anyhow::Result<Prepared> {
     let clock: Arc<dyn Clock> = Arc::new(MachineClock::default());
-    let data = DataFolder::take(&settings.data)?;
-    let database = Database::of(&data, settings.metadata_url.clone())?;
-    let listed = folders::listed(&settings.asked);
+    let data = DataFolder::lock(&settings.data)?;
+    let database = Database::resolve(&data, settings.metadata_url.clone())?;
+    let listed = folders::listed(&settings.requested);
     links::add_listed(&data, &listed)?;
     let recovered = match &database {
         Database::Embedded(_) => {
-            data.make_database_folder()?;
+            data.create_database_folder()?;
             let recovered = journal::restore(&data, settings.restore).await?;
             first_start::refuse_lost_database(&data)?;
             recovered
@@ -68,7 +69,7 @@ pub(crate) async fn prepare(
         }
         Database::Postgres(_) => Recovered::Kept,
     };
-    let region = first_start::planned_region(&settings.asked)?;
+    let region = first_start::planned_region(&settings.requested)?;
     let mut config = MetadataConfig::new(database.url());
     config.garbage_grace_seconds = settings.worker.garbage_grace_seconds;
     config.samples = settings.worker.sample_rule();
@@ -77,7 +78,7 @@ pub(crate) async fn prepare(
     config.postgres_connections = settings.metadata_connections;
     config.reserve_bytes = METADATA_RESERVE;
     let mut metadata = open_metadata(&config, region.clone(), &clock, &database).await?;
-    let fixed = first_start::settle(&metadata, &data, &settings.asked).await?;
+    let fixed = first_start::fix_settings(&metadata, &data, &settings.requested).await?;
     if fixed.region != region {
         // The region is stored in the metadata but must be given when opening it, so reopen.
         metadata.close().await;
@@ -86,7 +87,7 @@ pub(crate) async fn prepare(
     // Lock the database only now, because the lock belongs to the handle, which may just have been
     // replaced. Before this point only the fixed settings were written, and of several concurrent
     // starts the first one sets them.
-    let sole = metadata.serve_alone().await?;
+    let database_lock = metadata.serve_alone().await?;
     relocation::admit(&metadata, &data).await?;
     let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;
     links::prune(&data, &drives);
@@ -95,13 +96,14 @@ pub(crate) async fn prepare(
     first_start::default_policy(&metadata, &fixed).await?;
     let master_keys = master_keys(settings, &data, &fixed, &drives, &metadata, &clock).await?;
     let master_keys = Arc::new(master_keys);
-    let environment_key = environment_key.filter(|_| root_key::is_for(fixed.cluster));
+    let environment_key =
+        environment_key.filter(|_| root_key::environment_key_is_for(fixed.cluster));
     if matches!(recovered, Recovered::Restored { .. }) && environment_key.is_none() {
         root_key::restore(&metadata, &data.root_key(), fixed.cluster).await?;
     }
-    let root = root_key::find_or_make(environment_key, &data.root_key(), fixed.cluster)?;
+    let root = root_key::find_or_create(environment_key, &data.root_key(), fixed.cluster)?;
     let store = open::open(&metadata, &fixed, &drives, &settings.store).await?;
-    let changes = Changes {
+    let changes = StartupChanges {
         metadata: metadata.clone(),
         store: Arc::clone(&store),
         drives: drive_changes,
@@ -118,7 +120,7 @@ pub(crate) async fn prepare(
         data,
         metadata,
         database,
-        sole,
+        database_lock,
         fixed,
         drives,
         store,
@@ -130,7 +132,7 @@ pub(crate) async fn prepare(
 }
 
 /// The drives of this store that the data folder leads to, whether or not the metadata knows them.
-fn present_drives(data: &DataFolder, fixed: &Fixed) -> anyhow::Result<Vec<FoundDrive>> {
+fn present_drives(data: &DataFolder, fixed: &FixedSettings) -> anyhow::Result<Vec<FoundDrive>> {
     let found = identities(data.root())?.into_iter();
     let own = found.filter(|(_, it)| it.cluster == fixed.cluster);
     let drives = own.map(|(path, it)| FoundDrive { id: it.drive, path });
@@ -140,7 +142,7 @@ fn present_drives(data: &DataFolder, fixed: &Fixed) -> anyhow::Result<Vec<FoundD
 async fn master_keys(
     settings: &Settings,
     data: &DataFolder,
-    fixed: &Fixed,
+    fixed: &FixedSettings,
     drives: &[FoundDrive],
     metadata: &Metadata,
     clock: &Arc<dyn Clock>,
@@ -148,7 +150,7 @@ async fn master_keys(
     let mut present = present_drives(data, fixed)?;
     present.retain(|it| drives.iter().all(|own| own.id != it.id));
     let folders = settings.server_folders.iter();
-    let places = KeyLocations {
+    let locations = KeyLocations {
         cluster: fixed.cluster,
         file: data.master_keys(),
         drives: drives.to_vec(),
@@ -156,7 +158,7 @@ async fn master_keys(
         server_folders: folders.map(|it| folders::real_path(it)).collect(),
     };
     let derived = settings.minio_kms_key.as_ref().map(master_key_of);
-    let keys = MasterKeys::open(places, derived, metadata, clock).await?;
+    let keys = MasterKeys::open(locations, derived, metadata, clock).await?;
     if settings.s3.encrypts_all
         && matches!(
             keys.keyring().wrapping_objects(),

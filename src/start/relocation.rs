@@ -31,7 +31,7 @@ use holdfast_types::{Clock as _, Drive, Region, SystemClock};
 
 use super::data_folder::{DataFolder, original};
 use super::database::Database;
-use super::first_start::{self, DriveChanges, Fixed, SETTING};
+use super::first_start::{self, DriveChanges, FixedSettings, SETTING};
 use super::journal;
 
 /// A step of a move. Each is reported once it is durable.
@@ -40,7 +40,7 @@ pub(crate) enum Step {
     /// All rows are in the new database.
     Copied(Copied),
     /// The store has switched to the new database.
-    Chosen,
+    Switched,
     /// The journal on the drives is marked as ended, except on the listed drives.
     JournalEnded(Vec<String>),
     /// The drives have the metadata's journal again.
@@ -56,7 +56,7 @@ pub(crate) struct Relocation<'a> {
     pub(crate) url: &'a PostgresUrl,
     pub(crate) rows: Rows,
     /// Called after each step. An error ends the move at that point.
-    pub(crate) told: &'a (dyn Fn(Step) -> anyhow::Result<()> + Sync),
+    pub(crate) on_step: &'a (dyn Fn(Step) -> anyhow::Result<()> + Sync),
 }
 
 /// The storage node that will own the store's drives.
@@ -69,15 +69,15 @@ pub(crate) struct NewNode {
 
 /// A store that has become a cluster, with the settings that its first storage node needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HandedOver {
+pub(crate) struct NewCluster {
     pub(crate) region: Region,
     pub(crate) node: StorageNode,
     pub(crate) drives: Vec<PathBuf>,
     pub(crate) shared_disk: bool,
 }
 
-impl HandedOver {
-    async fn of(region: Region, node: StorageNode, found: &[FoundDrive]) -> Self {
+impl NewCluster {
+    async fn new(region: Region, node: StorageNode, found: &[FoundDrive]) -> Self {
         let mut drives: Vec<PathBuf> = found.iter().map(|drive| drive.path.clone()).collect();
         drives.sort();
         Self {
@@ -94,43 +94,43 @@ impl Relocation<'_> {
     pub(crate) async fn to_postgres(
         &self,
         node: Option<NewNode>,
-    ) -> anyhow::Result<Option<HandedOver>> {
-        let (target, _sole) = self.open_postgres().await?;
-        let was_there = self.is_in_postgres()?;
-        if was_there
-            && let Some(fixed) = Fixed::of(&target).await?
-            && fixed.is_of_nodes()
+    ) -> anyhow::Result<Option<NewCluster>> {
+        let (target, _database_lock) = self.open_postgres().await?;
+        let is_already_moved = self.is_in_postgres()?;
+        if is_already_moved
+            && let Some(fixed) = FixedSettings::load(&target).await?
+            && fixed.has_storage_nodes()
         {
-            let handed_over = handed_over(&target, fixed.region, node.as_ref()).await;
+            let new_cluster = existing_cluster(&target, fixed.region, node.as_ref()).await;
             target.close().await;
-            return handed_over.map(Some);
+            return new_cluster.map(Some);
         }
-        let store = match was_there {
+        let store = match is_already_moved {
             true => {
-                let store = Stopped::open(&target, self.data).await?;
+                let store = StoppedStore::open(&target, self.data).await?;
                 store.start(&target, self.data).await?;
                 store
             }
             false => self.copy_out(&target).await?,
         };
         target.admit_copy().await?;
-        store.end_journal(&target, self.told).await?;
+        store.end_journal(&target, self.on_step).await?;
         let database = self.data.database();
-        let left = tokio::task::spawn_blocking(move || leave(&database));
+        let left = tokio::task::spawn_blocking(move || set_database_aside(&database));
         if let Some(left) = left.await?.context("can't set the old database aside")? {
-            (self.told)(Step::SetAside(left.display().to_string()))?;
+            (self.on_step)(Step::SetAside(left.display().to_string()))?;
         }
-        let handed_over = match node {
+        let new_cluster = match node {
             None => None,
-            Some(node) => Some(store.hand_to(&target, node).await?),
+            Some(node) => Some(store.assign_to_node(&target, node).await?),
         };
         target.close().await;
-        Ok(handed_over)
+        Ok(new_cluster)
     }
 
     /// Moves the metadata out of PostgreSQL, back into the data folder.
     pub(crate) async fn to_data(&self) -> anyhow::Result<()> {
-        self.data.make_database_folder()?;
+        self.data.create_database_folder()?;
         let moved = match self.is_in_postgres()? {
             true => Some(self.copy_in().await?),
             false => None,
@@ -138,10 +138,10 @@ impl Relocation<'_> {
         let metadata = self.open_embedded().await?;
         let store = match moved {
             Some(store) => store,
-            None => Stopped::open(&metadata, self.data).await?,
+            None => StoppedStore::open(&metadata, self.data).await?,
         };
         store.start(&metadata, self.data).await?;
-        (self.told)(Step::JournalBegun)?;
+        (self.on_step)(Step::JournalBegun)?;
         let epoch = metadata.epoch().await?;
         let setting = metadata.setting(SETTING).await?.unwrap_or_default();
         metadata.close().await;
@@ -158,7 +158,7 @@ impl Relocation<'_> {
             moved => moved?,
         };
         if let Some(schema) = schema {
-            (self.told)(Step::SetAside(format!("schema {schema} of {}", self.url)))?;
+            (self.on_step)(Step::SetAside(format!("schema {schema} of {}", self.url)))?;
         }
         Ok(())
     }
@@ -173,8 +173,8 @@ impl Relocation<'_> {
 
     async fn open_postgres(&self) -> anyhow::Result<(Metadata, Option<SoleServer>)> {
         let metadata = open(&Database::Postgres(self.url.clone())).await?;
-        let sole = metadata.serve_alone().await?;
-        Ok((metadata, sole))
+        let database_lock = metadata.serve_alone().await?;
+        Ok((metadata, database_lock))
     }
 
     /// Opens the embedded database after updating it from the journal on the drives, as every start
@@ -186,41 +186,44 @@ impl Relocation<'_> {
     }
 
     /// Copies the embedded database into PostgreSQL and switches to the copy.
-    async fn copy_out(&self, target: &Metadata) -> anyhow::Result<Stopped> {
+    async fn copy_out(&self, target: &Metadata) -> anyhow::Result<StoppedStore> {
         let from = self.open_embedded().await?;
-        let store = Stopped::open(&from, self.data).await?;
+        let store = StoppedStore::open(&from, self.data).await?;
         store.refuse_too_few()?;
         store.start(&from, self.data).await?;
         let transfer = self.transfer(&store).await?;
         let copied = transfer::into_postgres(&from, self.url.secret(), &transfer).await?;
         target.confirm_copy().await?;
         from.close().await;
-        self.choose(&store, copied, true)?;
+        self.switch_database(&store, copied, true)?;
         Ok(store)
     }
 
     /// Copies the PostgreSQL database into the embedded one and switches to the copy.
-    async fn copy_in(&self) -> anyhow::Result<Stopped> {
-        let (from, sole) = self.open_postgres().await?;
-        if Fixed::of(&from).await?.is_some_and(|it| it.is_of_nodes()) {
+    async fn copy_in(&self) -> anyhow::Result<StoppedStore> {
+        let (from, database_lock) = self.open_postgres().await?;
+        if FixedSettings::load(&from)
+            .await?
+            .is_some_and(|it| it.has_storage_nodes())
+        {
             bail!(
                 "this store is a cluster: its drives are on storage nodes, and its metadata must stay in \
                  PostgreSQL"
             );
         }
-        let store = Stopped::open(&from, self.data).await?;
+        let store = StoppedStore::open(&from, self.data).await?;
         store.refuse_too_few()?;
         store.start(&from, self.data).await?;
         from.admit_copy().await?;
         let transfer = self.transfer(&store).await?;
         let copied = transfer::into_sqlite(&from, &self.data.database(), &transfer).await?;
-        self.choose(&store, copied, false)?;
+        self.switch_database(&store, copied, false)?;
         from.close().await;
-        drop(sole);
+        drop(database_lock);
         Ok(store)
     }
 
-    async fn transfer(&self, store: &Stopped) -> anyhow::Result<Transfer> {
+    async fn transfer(&self, store: &StoppedStore) -> anyhow::Result<Transfer> {
         let shelves = store.drives.shelves(FileStoreFolder::Metadata);
         let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&shelves)).await?;
         Ok(Transfer {
@@ -231,13 +234,18 @@ impl Relocation<'_> {
     }
 
     /// The commit point of the move: switches the store's database.
-    fn choose(&self, store: &Stopped, copied: Copied, in_postgres: bool) -> anyhow::Result<()> {
-        (self.told)(Step::Copied(copied))?;
+    fn switch_database(
+        &self,
+        store: &StoppedStore,
+        copied: Copied,
+        in_postgres: bool,
+    ) -> anyhow::Result<()> {
+        (self.on_step)(Step::Copied(copied))?;
         let marker = self.data.marker();
         marker
             .write(store.fixed.cluster, in_postgres)
             .with_context(|| format!("can't write {}", marker.path().display()))?;
-        (self.told)(Step::Chosen)
+        (self.on_step)(Step::Switched)
     }
 }
 
@@ -258,7 +266,7 @@ pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Res
 }
 
 /// Moves the embedded database aside, and deletes the file that reserved space for its deletes.
-fn leave(database: &Path) -> std::io::Result<Option<PathBuf>> {
+fn set_database_aside(database: &Path) -> std::io::Result<Option<PathBuf>> {
     durable::remove_if_exists(&database.with_added_extension("reserve"))?;
     drives_journal::set_aside(database)
 }
@@ -273,19 +281,19 @@ async fn open(database: &Database) -> anyhow::Result<Metadata> {
 }
 
 /// A stopped store and its drives, opened exclusively.
-struct Stopped {
-    fixed: Fixed,
+struct StoppedStore {
+    fixed: FixedSettings,
     found: Vec<FoundDrive>,
     drives: Arc<LocalStore>,
     changes: DriveChanges,
     /// Number of drives whose journal must record a move.
-    to_be_told: usize,
+    journal_quorum: usize,
 }
 
-impl Stopped {
+impl StoppedStore {
     async fn open(metadata: &Metadata, data: &DataFolder) -> anyhow::Result<Self> {
         let (Some(fixed), false) = (
-            Fixed::of(metadata).await?,
+            FixedSettings::load(metadata).await?,
             metadata.drives().await?.is_empty(),
         ) else {
             bail!(
@@ -306,13 +314,13 @@ impl Stopped {
         let drives = Arc::new(drives.context("can't open the drives")?);
         let size = journal_size::required(metadata).await?;
         let shelves = drives.shelves(FileStoreFolder::Metadata);
-        let to_be_told = tokio::task::spawn_blocking(move || notices_needed(&size, &shelves));
+        let journal_quorum = tokio::task::spawn_blocking(move || notices_needed(&size, &shelves));
         Ok(Self {
             fixed,
             found,
             drives,
             changes,
-            to_be_told: to_be_told.await?,
+            journal_quorum: journal_quorum.await?,
         })
     }
 
@@ -320,7 +328,7 @@ impl Stopped {
     /// embedded database is current.
     async fn start(&self, metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
         if metadata.is_embedded() {
-            journal::keep(metadata, &self.drives, self.fixed.cluster).await?;
+            journal::start(metadata, &self.drives, self.fixed.cluster).await?;
         }
         let journal = metadata.journal_status();
         if let Some(stopped) = journal.filter(|it| it.state == JournalState::Stopped) {
@@ -336,11 +344,14 @@ impl Stopped {
     /// drives would be trusted later.
     fn refuse_too_few(&self) -> anyhow::Result<()> {
         let shelves = self.drives.shelves(FileStoreFolder::Metadata);
-        let there = shelves.iter().filter(|shelf| shelf.is_writable()).count();
-        let needed = self.to_be_told;
-        if there < needed {
+        let writable = shelves
+            .iter()
+            .filter(|file_store| file_store.is_writable())
+            .count();
+        let needed = self.journal_quorum;
+        if writable < needed {
             bail!(
-                "{there} drives take writes, but the move must update the metadata journal on {needed}: \
+                "{writable} drives take writes, but the move must update the metadata journal on {needed}: \
                  bring the offline drives back first"
             );
         }
@@ -350,22 +361,22 @@ impl Stopped {
     async fn end_journal(
         &self,
         target: &Metadata,
-        told: &(dyn Fn(Step) -> anyhow::Result<()> + Sync),
+        on_step: &(dyn Fn(Step) -> anyhow::Result<()> + Sync),
     ) -> anyhow::Result<()> {
         let shelves = self.drives.shelves(FileStoreFolder::Metadata);
         let (count, epoch) = (shelves.len(), target.epoch().await?);
-        let untold = drives_journal::end(shelves, self.fixed.cluster, epoch).await;
-        if count - untold.len() < self.to_be_told {
+        let failures = drives_journal::end(shelves, self.fixed.cluster, epoch).await;
+        if count - failures.len() < self.journal_quorum {
             bail!(
                 "the metadata has moved, but too few drives recorded the move: {}. Repeat the command",
-                untold.join("; ")
+                failures.join("; ")
             );
         }
-        told(Step::JournalEnded(untold))
+        on_step(Step::JournalEnded(failures))
     }
 
     /// Assigns the drives to a storage node, which converts the store into a cluster.
-    async fn hand_to(&self, target: &Metadata, node: NewNode) -> anyhow::Result<HandedOver> {
+    async fn assign_to_node(&self, target: &Metadata, node: NewNode) -> anyhow::Result<NewCluster> {
         let drives = target.drives().await?.into_iter().map(|drive| Drive {
             node: node.name.clone(),
             zone: node.zone.clone(),
@@ -373,7 +384,10 @@ impl Stopped {
         });
         let drives: Vec<Drive> = drives.collect();
         let settings = vec![
-            (SETTING, serde_json::to_string(&self.fixed.on_nodes())?),
+            (
+                SETTING,
+                serde_json::to_string(&self.fixed.with_storage_nodes())?,
+            ),
             (original::SETTING, String::new()),
         ];
         let node = StorageNode {
@@ -383,16 +397,16 @@ impl Stopped {
             added_ms: SystemClock.now_ms(),
         };
         target.hand_to_node(node.clone(), drives, settings).await?;
-        Ok(HandedOver::of(self.fixed.region.clone(), node, &self.found).await)
+        Ok(NewCluster::new(self.fixed.region.clone(), node, &self.found).await)
     }
 }
 
 /// Returns the result of an earlier move that assigned the drives to `node`.
-async fn handed_over(
+async fn existing_cluster(
     metadata: &Metadata,
     region: Region,
     node: Option<&NewNode>,
-) -> anyhow::Result<HandedOver> {
+) -> anyhow::Result<NewCluster> {
     let mut nodes = metadata.nodes().await?.into_iter();
     let Some(node) = nodes.find(|known| node.is_none_or(|node| node.name == known.name)) else {
         bail!("this store is already a cluster: add storage nodes with `holdfast admin node add`");
@@ -405,7 +419,7 @@ async fn handed_over(
             path: drive.path.into(),
         })
         .collect();
-    Ok(HandedOver::of(region, node, &found).await)
+    Ok(NewCluster::new(region, node, &found).await)
 }
 
 #[cfg(test)]

@@ -44,9 +44,9 @@ pub(crate) enum Source {
     /// The environment.
     Environment,
     /// This file, which already existed.
-    Kept(PathBuf),
+    Existing(PathBuf),
     /// This file, which this start created.
-    Made(PathBuf),
+    Created(PathBuf),
 }
 
 /// The root key of this start.
@@ -81,26 +81,26 @@ fn from_variables(
 /// Whether a key in the environment is meant for the store `cluster`. A shell that has loaded
 /// another store's `root-key.env` has a key that is not, and that would otherwise replace this
 /// store's.
-pub(crate) fn is_for(cluster: ClusterId) -> bool {
+pub(crate) fn environment_key_is_for(cluster: ClusterId) -> bool {
     let store = std::env::var(STORE).unwrap_or_default();
-    let is_for = store.is_empty() || store == cluster.to_string();
-    if !is_for {
+    let is_for_this_store = store.is_empty() || store == cluster.to_string();
+    if !is_for_this_store {
         tracing::warn!(
             "{ACCESS_KEY} is the root key of another store ({STORE} says {store}) and is ignored: \
              this store is {cluster}. To use that key here, unset {STORE}"
         );
     }
-    is_for
+    is_for_this_store
 }
 
 /// Refuses to generate the key of a new store on the disk of a drive, where it would open the store to anyone who gets that disk.
-pub(crate) fn check_place(settings: &Settings) -> anyhow::Result<()> {
-    let (data, asked) = (&settings.data, &settings.asked);
-    if first_start::is_new(data, asked)
+pub(crate) fn check_key_location(settings: &Settings) -> anyhow::Result<()> {
+    let (data, requested) = (&settings.data, &settings.requested);
+    if first_start::is_new(data, requested)
         && !root_key_file(data).exists()
-        && folders::is_on_one_of(data, &asked.folders)
+        && folders::shares_disk_with_some_drives(data, &requested.folders)
     {
-        let [user, password] = variables_of(settings);
+        let [user, password] = key_variables(settings);
         bail!(
             "a generated root key would lie unencrypted in {}, on the disk of a drive: choose a root key, and set {user} and \
              {password}",
@@ -112,12 +112,12 @@ pub(crate) fn check_place(settings: &Settings) -> anyhow::Result<()> {
 
 /// Reports a key file on the disk of a drive. Scripts may read it, so only the operator can remove it.
 pub(crate) fn finding(prepared: &Prepared, settings: &Settings) -> Option<Finding> {
-    let (Source::Kept(file) | Source::Made(file)) = &prepared.root.source else {
+    let (Source::Existing(file) | Source::Created(file)) = &prepared.root.source else {
         return None;
     };
     let drives = Vec::from_iter(prepared.drives.iter().map(|it| it.path.clone()));
-    let [user, password] = variables_of(settings);
-    folders::is_on_one_of(file, &drives).then(|| {
+    let [user, password] = key_variables(settings);
+    folders::shares_disk_with_some_drives(file, &drives).then(|| {
         Finding::new(
             Severity::Warning,
             Code::Secrets,
@@ -131,7 +131,7 @@ pub(crate) fn finding(prepared: &Prepared, settings: &Settings) -> Option<Findin
     })
 }
 
-fn variables_of(settings: &Settings) -> [&'static str; 2] {
+fn key_variables(settings: &Settings) -> [&'static str; 2] {
     match settings.server_folders.is_empty() {
         true => [ACCESS_KEY, SECRET_KEY],
         false => ROOT_KEY,
@@ -140,7 +140,7 @@ fn variables_of(settings: &Settings) -> [&'static str; 2] {
 
 /// Returns the root key from the environment, or else from the file. If neither has one, generates
 /// a key and writes it to the file.
-pub(crate) fn find_or_make(
+pub(crate) fn find_or_create(
     environment: Option<KeyPair>,
     file: &Path,
     cluster: ClusterId,
@@ -150,13 +150,13 @@ pub(crate) fn find_or_make(
         return Ok(RootKey { pair, source });
     }
     if let Some(pair) = read(file)? {
-        let source = Source::Kept(file.to_owned());
+        let source = Source::Existing(file.to_owned());
         return Ok(RootKey { pair, source });
     }
     let pair = KeyPair::generate();
     write(file, &pair, cluster)
         .with_context(|| format!("can't write the root key to {}", file.display()))?;
-    let source = Source::Made(file.to_owned());
+    let source = Source::Created(file.to_owned());
     Ok(RootKey { pair, source })
 }
 
@@ -332,16 +332,16 @@ mod tests {
     fn a_key_is_made_once_and_kept_for_us_alone() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("root-key.env");
-        let made = find_or_make(None, &file, CLUSTER).unwrap();
-        assert_eq!(made.source, Source::Made(file.clone()));
+        let made = find_or_create(None, &file, CLUSTER).unwrap();
+        assert_eq!(made.source, Source::Created(file.clone()));
         let mode = fs::metadata(&file).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        let kept = find_or_make(None, &file, CLUSTER).unwrap();
+        let kept = find_or_create(None, &file, CLUSTER).unwrap();
         assert_eq!(
             kept,
             RootKey {
                 pair: made.pair,
-                source: Source::Kept(file.clone())
+                source: Source::Existing(file.clone())
             }
         );
         assert_eq!(
@@ -360,7 +360,7 @@ mod tests {
             "export HOLDFAST_ACC",
         )
         .unwrap();
-        let made = find_or_make(None, &file, CLUSTER).unwrap();
+        let made = find_or_create(None, &file, CLUSTER).unwrap();
         assert_eq!(read(&file).unwrap(), Some(made.pair));
     }
 
@@ -369,7 +369,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("root-key.env");
         let given = pair("minioadmin", "minioadmin");
-        let root = find_or_make(Some(given.clone()), &file, CLUSTER).unwrap();
+        let root = find_or_create(Some(given.clone()), &file, CLUSTER).unwrap();
         assert_eq!(
             root,
             RootKey {
@@ -403,7 +403,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("root-key.env");
         fs::write(&file, "export HOLDFAST_ACCESS_KEY='HFABC'\n").unwrap();
-        let message = find_or_make(None, &file, CLUSTER).unwrap_err().to_string();
+        let message = find_or_create(None, &file, CLUSTER)
+            .unwrap_err()
+            .to_string();
         assert!(
             message.contains("no line `export HOLDFAST_SECRET_KEY=...`"),
             "{message}"

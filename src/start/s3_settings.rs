@@ -8,7 +8,7 @@ use holdfast_net::HttpUrl;
 use holdfast_s3::sigv4::Version2;
 
 use crate::cli::S3Args;
-use crate::config::{GatewayConfig, check_distinct, check_domain, given, public_url};
+use crate::config::{GatewayConfig, check_distinct, check_domain, path_if_set, public_url};
 
 /// The resolved S3 settings. Flags and environment override the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl S3Settings {
                 .unwrap_or(minio_compat),
             cors_origins: Vec::new(),
             encrypts_all: false,
-            oidc_secrets: given(&file.oidc_secrets),
+            oidc_secrets: path_if_set(&file.oidc_secrets),
             new_bucket_ownership: if args.new_bucket_acls.unwrap_or(file.new_bucket_acls) {
                 ObjectOwnership::ObjectWriter
             } else {

@@ -62,7 +62,7 @@ pub(crate) struct Settings {
     /// The `[storage_node]` section as written, for the node of `cluster run`.
     pub(crate) storage_node: StorageNodeConfig,
     pub(crate) worker: WorkerConfig,
-    pub(crate) asked: Asked,
+    pub(crate) requested: RequestedSettings,
     /// Buckets that `serve` creates if they do not exist.
     pub(crate) buckets: Vec<String>,
     /// The bucket policies that some of them are created with.
@@ -79,7 +79,7 @@ pub(crate) struct Settings {
 
 /// Explicitly requested settings that only a first start can apply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Asked {
+pub(crate) struct RequestedSettings {
     pub(crate) layout: Option<Layout>,
     pub(crate) drives: Option<u16>,
     /// The drive folders as they were typed. If empty, numbered folders in the data folder are
@@ -114,11 +114,11 @@ fn region_variable(set: Option<OsString>, data: &Path) -> anyhow::Result<Option<
 impl Settings {
     /// The settings of `serve`.
     pub(crate) fn new(args: ServeArgs) -> anyhow::Result<Self> {
-        Self::of(Role::Serve, args)
+        Self::for_role(Role::Serve, args)
     }
 
     /// Merges the command line, which includes the environment, with the configuration file.
-    pub(crate) fn of(role: Role, args: ServeArgs) -> anyhow::Result<Self> {
+    pub(crate) fn for_role(role: Role, args: ServeArgs) -> anyhow::Result<Self> {
         let mut config = Config::load(args.config.as_deref(), role)?;
         config.kms.is_optional = role == Role::Worker;
         if let Some(proxy) = config
@@ -142,7 +142,7 @@ impl Settings {
         })?;
         let s3 = S3Settings::new(args.s3, &config.gateway)?;
         let env = std::env::var_os;
-        let tls = TlsConfig::over(env(TLS_CERT), env(TLS_KEY), config.tls)
+        let tls = TlsConfig::with_environment(env(TLS_CERT), env(TLS_KEY), config.tls)
             .files()
             .map_err(|(field, reason)| anyhow!("tls.{field}: {reason}"))?;
         let data = args.data.unwrap_or(config.cluster.data);
@@ -157,7 +157,7 @@ impl Settings {
                  after the first start, so set both to the same value"
             );
         }
-        let metadata = MetadataConfig::over(env(METADATA_URL), config.metadata)?;
+        let metadata = MetadataConfig::with_environment(env(METADATA_URL), config.metadata)?;
         if role == Role::Serve {
             metadata.warn_if_embedded();
         }
@@ -204,7 +204,7 @@ impl Settings {
             stop_timeout: Duration::from_secs(config.gateway.stop_timeout_seconds.into()),
             store: config.storage_node.store(),
             storage_node: config.storage_node.clone(),
-            worker: lifecycle_day::over(env(LIFECYCLE_DAY_SECONDS), config.worker)?,
+            worker: lifecycle_day::with_environment(env(LIFECYCLE_DAY_SECONDS), config.worker)?,
             restore: if args.restore_from_drives {
                 Permission::RestoreFromDrives
             } else {
@@ -215,7 +215,7 @@ impl Settings {
             minio_key: None,
             minio_kms_key: None,
             server_folders: Vec::new(),
-            asked: Asked {
+            requested: RequestedSettings {
                 layout: args.layout.or(config.cluster.layout),
                 drives: args.drives.or(config.cluster.drives),
                 folders: match args.drive.is_empty() {
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(settings.data, PathBuf::from("./holdfast-data"));
         assert_eq!(settings.listen.to_string(), "127.0.0.1:9000");
         assert_eq!(settings.admin_listen.to_string(), "127.0.0.1:9001");
-        assert_eq!(settings.asked, Asked::default());
+        assert_eq!(settings.requested, RequestedSettings::default());
     }
 
     #[test]
@@ -266,8 +266,8 @@ mod tests {
             ..ServeArgs::default()
         })
         .unwrap();
-        assert_eq!(settings.asked.layout, Some("3+1".parse().unwrap()));
-        assert_eq!(settings.asked.drives, Some(4));
+        assert_eq!(settings.requested.layout, Some("3+1".parse().unwrap()));
+        assert_eq!(settings.requested.drives, Some(4));
         assert_eq!(settings.data, PathBuf::from("/there"));
         assert_eq!(settings.listen.to_string(), "127.0.0.1:2");
         assert_eq!(settings.s3.domains, ["file.example"]);

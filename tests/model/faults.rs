@@ -98,9 +98,9 @@ impl Faults {
         match (health, choice) {
             (Health::Good, 0..4) if !is_mount => {
                 run.note(format!("drive {drive} vanishes"));
-                let away = away(&folder);
-                fs::create_dir_all(away.parent().expect("it is in a folder"))
-                    .and_then(|()| fs::rename(&folder, away))
+                let removed_path = removed_path(&folder);
+                fs::create_dir_all(removed_path.parent().expect("it is in a folder"))
+                    .and_then(|()| fs::rename(&folder, removed_path))
                     .expect("a folder can be moved");
                 self.victims[which].health = Health::Away;
                 self.done += 1;
@@ -139,7 +139,7 @@ impl Faults {
                 self.done += 1;
                 run.server.kill();
                 run.server.restart_degraded();
-                self.await_known(run);
+                self.await_drives_online(run);
             }
             (_, 0..6) => {
                 run.note(format!("drive {drive} is mended ({health:?})"));
@@ -169,7 +169,7 @@ impl Faults {
             let after = [id_at(server, second), id_at(server, first)];
             before.iter().all(Option::is_some) && after == before
         });
-        self.await_known(run);
+        self.await_drives_online(run);
     }
 
     /// Clears a victim's fault as an operator would.
@@ -188,11 +188,11 @@ impl Faults {
             Health::Wiped => replace(&mut run.server, folder),
         }
         victim.health = Health::Good;
-        self.await_known(run);
+        self.await_drives_online(run);
     }
 
     /// Waits until the server sees all healthy drives as online.
-    fn await_known(&self, run: &mut Run) {
+    fn await_drives_online(&self, run: &mut Run) {
         let ill = self.victims.iter().filter(|v| v.health != Health::Good);
         let well = self.drives - ill.count();
         let what = "drives that are back are known";
@@ -216,7 +216,7 @@ impl Faults {
         for which in 0..self.victims.len() {
             self.mend(run, which);
         }
-        self.await_known(run);
+        self.await_drives_online(run);
         run.server.wait_until_every_byte_is_whole(DEADLINE);
         self.damaged = false;
         run.note(format!("{} faults repaired", self.done));
@@ -248,7 +248,7 @@ fn id_at(server: &Server, folder: &Path) -> Option<String> {
 
 /// Returns the path of a removed drive's folder. It is outside the drives folder, where a start
 /// would find it.
-fn away(folder: &Path) -> PathBuf {
+fn removed_path(folder: &Path) -> PathBuf {
     let drive = folder.file_name().expect("a drive's folder has a name");
     let test = folder.ancestors().nth(3).expect("it is in a data folder");
     test.join("away").join(drive)
@@ -259,5 +259,5 @@ fn restore(folder: &Path) {
     if folder.exists() {
         fs::remove_dir(folder).expect("nobody writes where a drive is missing");
     }
-    fs::rename(away(folder), folder).expect("a folder can be renamed");
+    fs::rename(removed_path(folder), folder).expect("a folder can be renamed");
 }

@@ -12,7 +12,7 @@ use crate::reference::{Bucket, ObjectLock, Versioning};
 use crate::requests::{Connections, Mode, on_bucket};
 use crate::s3::lifecycle::Expiring;
 use crate::s3::sharing::Sharing;
-use crate::shrink::Taken;
+use crate::shrink::TakenStep;
 use crate::support::client::Client;
 use crate::support::drives;
 use crate::support::random::Random;
@@ -55,7 +55,7 @@ pub(crate) struct Run {
     /// If set, the only bucket that steps pick.
     pub(crate) focus: Option<String>,
     /// The states through which [`Run::traffic`] has taken a bucket, while its safe point is being checked.
-    pub(crate) trail: Option<crate::operators::safe_points::Trail>,
+    pub(crate) trail: Option<crate::operators::safe_points::StateHistory>,
     pub(crate) mode: Mode,
     /// The bucket and key of this step's refused writes.
     pub(crate) refused: BTreeSet<(String, String)>,
@@ -72,7 +72,7 @@ pub(crate) struct Run {
     peer: Option<Box<Self>>,
     pub(crate) has_west: bool,
     pub(crate) coverage: Coverage,
-    pub(crate) taken: Vec<Taken>,
+    pub(crate) taken: Vec<TakenStep>,
     log: Vec<String>,
 }
 

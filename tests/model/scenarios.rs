@@ -14,7 +14,7 @@ use crate::reference::{Bucket, Versioning};
 use crate::requests::{on_bucket, with_md5};
 use crate::run::{DAY_S, LOCKED, Run};
 use crate::s3::expiry::Rules;
-use crate::s3::wishes::Wish;
+use crate::s3::wishes::RequestedAttributes;
 use crate::shrink::attempt;
 use crate::support::client::Call;
 use crate::support::server::postgres;
@@ -35,10 +35,10 @@ fn scenario(features: &[Feature], script: impl FnOnce(&mut Run)) {
 }
 
 fn put(run: &mut Run, bucket: &str, key: &str, len: usize) {
-    put_with(run, (bucket, key), len, &Wish::default());
+    put_with(run, (bucket, key), len, &RequestedAttributes::default());
 }
 
-fn put_with(run: &mut Run, (bucket, key): (&str, &str), len: usize, wish: &Wish) {
+fn put_with(run: &mut Run, (bucket, key): (&str, &str), len: usize, wish: &RequestedAttributes) {
     let body = Arc::new(run.random.bytes(len));
     let response = run.expect(
         200,
@@ -150,9 +150,9 @@ fn has_mixed_set(run: &Run) -> bool {
 #[test]
 fn an_sse_c_version_expires_under_a_link_once_its_difference_is_accepted() {
     scenario(&[Encryption], |run| {
-        let wish = Wish {
+        let wish = RequestedAttributes {
             customer_key: Some(0),
-            ..Wish::default()
+            ..RequestedAttributes::default()
         };
         run.link_bucket(VERSIONED.to_owned());
         put_with(run, (VERSIONED, "a"), 1, &wish);

@@ -17,7 +17,7 @@ use crate::support::server::Server;
 
 /// A step that was begun.
 #[derive(Debug, Clone)]
-pub(crate) struct Taken {
+pub(crate) struct TakenStep {
     pub(crate) number: u64,
     pub(crate) name: &'static str,
     /// The buckets to which it sent a write. The admin API counts as the bucket `admin`.
@@ -29,7 +29,7 @@ pub(crate) struct Failure {
     /// The line of the assertion, which identifies the failure while it is shrunk.
     location: String,
     message: String,
-    taken: Vec<Taken>,
+    taken: Vec<TakenStep>,
     log: String,
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn shrink(failure: &Failure) -> Option<Box<Failure>> {
     let deadline = Instant::now() + Duration::from_secs(setting("SHRINK_SECONDS").unwrap_or(120));
     let (last, earlier) = failure.taken.split_last()?;
     let mut smallest = None;
-    let mut fails = |steps: &[&Taken]| {
+    let mut fails = |steps: &[&TakenStep]| {
         if Instant::now() >= deadline {
             return false;
         }
@@ -126,7 +126,7 @@ pub(crate) fn shrink(failure: &Failure) -> Option<Box<Failure>> {
             .filter(|it| it.location == failure.location);
         same.map(|it| smallest = Some(it)).is_some()
     };
-    let mut steps: Vec<&Taken> = earlier.iter().collect();
+    let mut steps: Vec<&TakenStep> = earlier.iter().collect();
     // Short attempts are the cheapest, and the cause is often recent.
     let mut starts = [2, 16, 128]
         .into_iter()

@@ -10,7 +10,7 @@ use crate::plan::Feature::{
 };
 use crate::plan::Plan;
 use crate::run::Run;
-use crate::shrink::Taken;
+use crate::shrink::TakenStep;
 use crate::support::random::Random;
 
 #[derive(Clone, Copy)]
@@ -140,7 +140,7 @@ impl Run {
             return;
         }
         self.note(format!("step {number}: {name}"));
-        self.taken.push(Taken {
+        self.taken.push(TakenStep {
             number,
             name,
             written: BTreeSet::new(),

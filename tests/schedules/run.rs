@@ -47,7 +47,7 @@ impl Random {
 type State = Option<String>;
 
 /// A drive's current fault.
-enum Trouble {
+enum DriveFault {
     /// Removed, with its disk kept here, or wiped (`None`), with its disk lost permanently.
     Out(Option<SimDisk>),
     /// Its disk is swapped with that of this other drive.
@@ -64,7 +64,7 @@ struct Schedule {
     /// The possible values of each key. There are several after an interrupted operation.
     truth: BTreeMap<String, BTreeSet<State>>,
     /// The drives with a current fault: at most two at a time.
-    troubles: BTreeMap<usize, Trouble>,
+    troubles: BTreeMap<usize, DriveFault>,
     /// The drives that have had a fault since redundancy was last full, and may lack fragments of
     /// later writes. At most two, which is all that the layout tolerates.
     weak: BTreeSet<usize>,
@@ -300,21 +300,21 @@ impl Schedule {
                     shelf.insert(medium);
                     shelf.power_cycle(Survival::Random(self.random.next()));
                 }
-                self.troubles.insert(drive, Trouble::Out(Some(shelf)));
+                self.troubles.insert(drive, DriveFault::Out(Some(shelf)));
             }
             1 => {
                 self.note(format!("drive {drive} is wiped"));
                 drop(disk.remove());
                 disk.insert(SimDisk::new(256 << 20).remove().unwrap());
-                self.troubles.insert(drive, Trouble::Out(None));
+                self.troubles.insert(drive, DriveFault::Out(None));
             }
             2 if self.troubles.is_empty() && self.weak.len() == 1 => {
                 let other = (drive + 1 + self.random.below(DRIVES - 1)) % DRIVES;
                 self.note(format!("drives {drive} and {other} change places"));
                 swap(&disk, &self.machine.disks[other]);
                 self.weak.insert(other);
-                self.troubles.insert(drive, Trouble::Swapped(other));
-                self.troubles.insert(other, Trouble::Swapped(drive));
+                self.troubles.insert(drive, DriveFault::Swapped(other));
+                self.troubles.insert(other, DriveFault::Swapped(drive));
             }
             2 | 3 => {
                 self.rot(drive, &disk);
@@ -326,7 +326,7 @@ impl Schedule {
                     times,
                     ..Fault::once(SimOp::Read)
                 });
-                self.troubles.insert(drive, Trouble::Unreadable);
+                self.troubles.insert(drive, DriveFault::Unreadable);
             }
             5 | 6 => {
                 let op = [SimOp::Sync, SimOp::SyncFolder, SimOp::Write, SimOp::Rename]
@@ -365,7 +365,7 @@ impl Schedule {
                 disk.flip_bit(file, byte, bit as u8);
             }
         }
-        self.troubles.insert(drive, Trouble::Rotten);
+        self.troubles.insert(drive, DriveFault::Rotten);
     }
 
     fn mend_something(&mut self) {
@@ -384,18 +384,18 @@ impl Schedule {
     fn mend(&mut self, drive: usize) {
         let disk = self.machine.disks[drive].clone();
         match self.troubles.remove(&drive) {
-            Some(Trouble::Out(Some(shelf))) => {
+            Some(DriveFault::Out(Some(shelf))) => {
                 self.note(format!("drive {drive} is back as it was"));
                 if let Some(medium) = shelf.remove() {
                     disk.insert(medium);
                 }
             }
-            Some(Trouble::Swapped(other)) => {
+            Some(DriveFault::Swapped(other)) => {
                 self.note(format!("drives {drive} and {other} are in their places"));
                 swap(&disk, &self.machine.disks[other]);
                 self.troubles.remove(&other);
             }
-            Some(Trouble::Unreadable) => {
+            Some(DriveFault::Unreadable) => {
                 self.note(format!("drive {drive} reads again"));
                 disk.heal();
             }

@@ -84,7 +84,7 @@ impl Client {
     }
 
     /// Returns the servers in the order to try them, starting with the one whose turn it is.
-    fn in_turn(&self) -> Vec<SocketAddr> {
+    fn round_robin_order(&self) -> Vec<SocketAddr> {
         let mut all = self.gateways.clone();
         match all.len() {
             0 => all.push(self.address),
@@ -132,7 +132,7 @@ impl Client {
     /// Sends `call`, signed in its headers.
     pub fn try_send(&self, call: &Call) -> io::Result<Response> {
         let mut answer = Err(io::ErrorKind::ConnectionRefused.into());
-        for address in self.in_turn() {
+        for address in self.round_robin_order() {
             let client = Self {
                 address,
                 ..self.clone()

@@ -126,8 +126,8 @@ impl Server {
 
 /// Creates an empty folder for this process, in `/dev/shm` if it exists.
 pub fn new_folder(what: &str) -> PathBuf {
-    static MADE: AtomicUsize = AtomicUsize::new(0);
-    let number = MADE.fetch_add(1, Ordering::SeqCst);
+    static FOLDER_COUNT: AtomicUsize = AtomicUsize::new(0);
+    let number = FOLDER_COUNT.fetch_add(1, Ordering::SeqCst);
     let base = if Path::new("/dev/shm").is_dir() {
         "/dev/shm"
     } else {
@@ -409,15 +409,20 @@ impl Pair {
 
     /// Like `sql`, but returns an error if the statement fails or the leader is down.
     pub fn ask(&self, database: &str, statement: &str) -> Result<String, String> {
-        self.ask_server(self.leader(), database, statement)
+        self.query_server(self.leader(), database, statement)
     }
 
     /// Runs a statement on the standby, and returns its output.
     pub fn ask_standby(&self, statement: &str) -> Result<String, String> {
-        self.ask_server(self.standby(), "postgres", statement)
+        self.query_server(self.standby(), "postgres", statement)
     }
 
-    fn ask_server(&self, server: usize, database: &str, statement: &str) -> Result<String, String> {
+    fn query_server(
+        &self,
+        server: usize,
+        database: &str,
+        statement: &str,
+    ) -> Result<String, String> {
         let asked = Command::new(self.programs.join("psql"))
             .args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "holdfast"])
             .args(["-d", database, "-h", &self.socket(server)])

@@ -37,7 +37,7 @@ const UNRELATED: [&str; 5] = [
 static RUNS: Mutex<BTreeMap<(SocketAddr, bool), Run>> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Seen {
+enum RequestResult {
     Served,
     Failed,
     /// No response, or `SlowDown`.
@@ -47,14 +47,14 @@ enum Seen {
 /// A sequence of equal results without a gap.
 #[derive(Debug, Clone, Copy)]
 struct Run {
-    seen: Seen,
+    seen: RequestResult,
     /// The start of the run, or `None` if it has lasted since the watch began.
     since: Option<Instant>,
     last: Instant,
 }
 
 impl Run {
-    fn has_lasted(&self, seen: Seen) -> bool {
+    fn has_lasted(&self, seen: RequestResult) -> bool {
         self.seen == seen
             && self.last.elapsed() < GAP
             && self.since.is_none_or(|it| self.last - it > PERIOD)
@@ -67,9 +67,9 @@ pub(super) fn record(gateway: SocketAddr, method: &str, response: Option<&Respon
         return;
     };
     let seen = match response {
-        Some(it) if it.status < 500 => Seen::Served,
-        Some(it) if it.code() != "SlowDown" => Seen::Failed,
-        _ => Seen::Other,
+        Some(it) if it.status < 500 => RequestResult::Served,
+        Some(it) if it.code() != "SlowDown" => RequestResult::Failed,
+        _ => RequestResult::Other,
     };
     if seen != run.seen || run.last.elapsed() >= GAP {
         run.since = Some(Instant::now());
@@ -111,7 +111,7 @@ impl VerdictWatch {
     /// Takes the S3 and admin address of each gateway.
     fn start(gateways: Vec<(SocketAddr, SocketAddr)>) -> Self {
         let run = Run {
-            seen: Seen::Served,
+            seen: RequestResult::Served,
             since: None,
             last: Instant::now(),
         };
@@ -162,14 +162,14 @@ fn compare(gateways: &[(SocketAddr, SocketAddr)], turn: usize) -> Result<(), Str
     let runs = RUNS.lock().expect("no holder panics");
     for (is_read, code) in [(true, "reads-failing"), (false, "writes-failing")] {
         let is_critical = findings.iter().any(|it| it["severity"] == "critical");
-        if runs[&(s3, is_read)].has_lasted(Seen::Failed) && !is_critical {
+        if runs[&(s3, is_read)].has_lasted(RequestResult::Failed) && !is_critical {
             return Err(format!(
                 "requests keep failing at {s3}, without {code}: {view}"
             ));
         }
         let are_served = gateways
             .iter()
-            .all(|it| runs[&(it.0, is_read)].has_lasted(Seen::Served));
+            .all(|it| runs[&(it.0, is_read)].has_lasted(RequestResult::Served));
         if are_served && findings.iter().any(|it| it["code"] == code) {
             return Err(format!("{code}, although every request was served: {view}"));
         }

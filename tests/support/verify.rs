@@ -89,7 +89,7 @@ impl Server {
     }
 
     /// Waits until a live verification finds redundancy full and nothing broken.
-    pub fn wait_until_whole(&mut self, deadline: Duration) {
+    pub fn wait_until_intact(&mut self, deadline: Duration) {
         self.wait_until("redundancy is full", deadline, |server| {
             let verified = server.verify_live(&["--quick"]);
             assert!(verified.clean, "{:#}", verified.report);
@@ -97,7 +97,7 @@ impl Server {
         });
     }
 
-    /// Like `wait_until_whole`, with a deep verification. It also finds corruption that no read or
+    /// Like `wait_until_intact`, with a deep verification. It also finds corruption that no read or
     /// scrub has queued for repair yet.
     pub fn wait_until_every_byte_is_whole(&mut self, deadline: Duration) {
         self.wait_until("every byte is whole", deadline, |server| {
@@ -108,8 +108,8 @@ impl Server {
 
     /// Ends a fault test: waits for full redundancy, stops the server cleanly, and requires a clean
     /// deep verification.
-    pub fn end_whole(&mut self, deadline: Duration) {
-        self.wait_until_whole(deadline);
+    pub fn finish_and_verify(&mut self, deadline: Duration) {
+        self.wait_until_intact(deadline);
         if self.is_cluster() {
             self.verify_live(&["--deep"]).assert_whole("at the end");
         }

@@ -9,9 +9,9 @@
 //! Hashing each piece immediately would leave nothing to share: while one of two streams hashes,
 //! only the other can supply more data. Pieces therefore wait until every lane or every existing
 //! stream has a piece, or until one stream has [`MAX_WAITING`] bytes pending. A single stream is
-//! hashed immediately, and may be [`MAX_WAITING_ALONE`] bytes ahead of a thread that hashes it.
-//! Sixteen waiting streams are always hashed, so the total of pending bytes does not grow with the
-//! number of streams.
+//! hashed immediately, and may be [`MAX_WAITING_SINGLE_STREAM`] bytes ahead of a thread that hashes
+//! it. Sixteen waiting streams are always hashed, so the total of pending bytes does not grow with
+//! the number of streams.
 //!
 //! A run is synchronous, so a cancelled task can't leave it half done, and a panic returns its
 //! streams in their current state. A stream depends on other tasks only for a wake-up when a run
@@ -35,7 +35,7 @@ const MAX_WAITING: usize = (1 << 20) + (64 << 10);
 
 /// The same limit for a single stream while another thread hashes it. With this lead the thread
 /// never runs out of data, and the fragments are synced before it finishes.
-const MAX_WAITING_ALONE: usize = 16 << 20;
+const MAX_WAITING_SINGLE_STREAM: usize = 16 << 20;
 
 /// The streams that may be hashed together. A *lane* is the slot of one stream in a run.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(crate) struct StreamId(u64);
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
     /// The stream can accept more bytes.
-    Room,
+    HasCapacity,
     /// All bytes of the stream are hashed.
     Empty,
 }
@@ -139,7 +139,7 @@ impl Combiner {
 
     /// Returns a run that the stream's task must hash now, or `None` if the condition `until` is
     /// met. Returns `Pending` while the task must wait for another thread's run to end.
-    pub(crate) fn poll_turn(
+    pub(crate) fn poll_run(
         &self,
         id: StreamId,
         until: Until,
@@ -150,13 +150,13 @@ impl Combiner {
         let is_worth_it = shared.ready.len() >= shared.streams.len().min(self.lanes);
         let is_nobody_hashing = shared.runs == 0;
         let max_waiting = match shared.streams.len() == 1 && !is_nobody_hashing {
-            true => scaled(MAX_WAITING_ALONE).max(MAX_WAITING),
+            true => scaled(MAX_WAITING_SINGLE_STREAM).max(MAX_WAITING),
             false => MAX_WAITING,
         };
         let stream = shared.stream(id);
         let (is_satisfied, has_to_hash) = match until {
             Until::Empty => (stream.waiting_len == 0, true),
-            Until::Room => {
+            Until::HasCapacity => {
                 let is_full = stream.waiting_len >= max_waiting;
                 (!is_full, is_worth_it || is_full && is_nobody_hashing)
             }
@@ -178,9 +178,9 @@ impl Combiner {
             lanes: shared.take_lanes(id, self.lanes),
             needed_len: match until {
                 Until::Empty => waiting_len,
-                Until::Room => (waiting_len + 1).saturating_sub(MAX_WAITING),
+                Until::HasCapacity => (waiting_len + 1).saturating_sub(MAX_WAITING),
             },
-            is_alone: shared.streams.len() == 1,
+            is_only_stream: shared.streams.len() == 1,
         }
     }
 
@@ -219,7 +219,7 @@ impl Shared {
 
     /// Ends a run. Returns the tasks to wake: those of its streams, and those that waited to start
     /// a run.
-    fn put_back(&mut self, lanes: &mut [Lane]) -> Vec<Waker> {
+    fn return_lanes(&mut self, lanes: &mut [Lane]) -> Vec<Waker> {
         self.runs -= 1;
         for lane in lanes.iter_mut() {
             let Some(stream) = self.streams.get_mut(&lane.id) else {
@@ -250,7 +250,7 @@ pub(crate) struct Run<'a> {
     /// Number of bytes of the starting stream that must be hashed before its task may continue.
     needed_len: usize,
     /// Whether there was no other stream when the run started.
-    pub(crate) is_alone: bool,
+    pub(crate) is_only_stream: bool,
 }
 
 #[derive(Debug)]
@@ -281,7 +281,7 @@ impl Run<'_> {
     }
 
     /// Hashes run after run, until the stream has no pending bytes or another stream has joined.
-    pub(crate) fn hash_while_alone(mut self) {
+    pub(crate) fn hash_while_only_stream(mut self) {
         let id = self.lanes[0].id;
         self.needed_len = 0;
         loop {
@@ -293,7 +293,7 @@ impl Run<'_> {
             }
             // End this run and start the next under one lock. Otherwise the stream's task could
             // find it in no run and start a second thread.
-            let tasks = shared.put_back(&mut self.lanes);
+            let tasks = shared.return_lanes(&mut self.lanes);
             self.lanes = shared.take_lanes(id, self.combiner.lanes);
             drop(shared);
             tasks.into_iter().for_each(Waker::wake);
@@ -341,7 +341,7 @@ impl Lane {
 
 impl Drop for Run<'_> {
     fn drop(&mut self) {
-        let tasks = self.combiner.lock().put_back(&mut self.lanes);
+        let tasks = self.combiner.lock().return_lanes(&mut self.lanes);
         tasks.into_iter().for_each(Waker::wake);
     }
 }

@@ -44,9 +44,9 @@ impl Crc64 {
     /// block's length and the block's cached CRC is added to it.
     pub fn update_shared(&mut self, bytes: &Bytes) {
         let share = Buffer::cached_crc(bytes, || {
-            let mut alone = Self { state: 0 };
-            alone.update(bytes);
-            alone.state
+            let mut block_crc = Self { state: 0 };
+            block_crc.update(bytes);
+            block_crc.state
         });
         const PAST_BLOCK: u64 =
             Polynomial::CRC64_NVME.power_of_x(8 * Buffer::CACHED_CRC_LEN as u64);

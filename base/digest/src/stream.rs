@@ -45,8 +45,9 @@ const GATHERED_LEN: usize = 64 << 10;
 impl Md5Stream {
     /// Starts an empty stream.
     pub fn new() -> Self {
-        static OF_PROCESS: LazyLock<Combiner> = LazyLock::new(|| Combiner::new(kernel::lanes()));
-        Self::on(&OF_PROCESS)
+        static PROCESS_COMBINER: LazyLock<Combiner> =
+            LazyLock::new(|| Combiner::new(kernel::lanes()));
+        Self::on(&PROCESS_COMBINER)
     }
 
     /// Lets a long stream be hashed on another thread while it is the only stream, so that its task
@@ -76,12 +77,12 @@ impl Md5Stream {
     /// MiB if this is the only stream.
     pub fn update(&mut self, piece: Bytes) -> impl Future<Output = ()> + Send + use<'_> {
         self.take(piece);
-        self.hash(Until::Room)
+        self.hash(Until::HasCapacity)
     }
 
     /// Returns the digest of all bytes that were added.
     pub async fn finish(mut self) -> [u8; 16] {
-        self.hand_over_gathered();
+        self.enqueue_gathered();
         self.hash(Until::Empty).await;
         let mut state = [self.id.map_or(INITIAL_STATE, |id| self.combiner.state(id))];
         kernel::compress(&mut state, &[self.padded_tail().as_chunks().0]);
@@ -109,26 +110,26 @@ impl Md5Stream {
         if piece.len() < SHORT_LEN {
             self.gather(&piece);
         } else {
-            self.hand_over_gathered();
-            self.hand_over(piece);
+            self.enqueue_gathered();
+            self.enqueue(piece);
         }
     }
 
     fn gather(&mut self, blocks: &[u8]) {
         self.gathered.extend_from_slice(blocks);
         if self.gathered.len() >= GATHERED_LEN {
-            self.hand_over_gathered();
+            self.enqueue_gathered();
         }
     }
 
-    fn hand_over_gathered(&mut self) {
+    fn enqueue_gathered(&mut self) {
         if !self.gathered.is_empty() {
             let gathered = std::mem::take(&mut self.gathered);
-            self.hand_over(gathered.into());
+            self.enqueue(gathered.into());
         }
     }
 
-    fn hand_over(&mut self, blocks: Bytes) {
+    fn enqueue(&mut self, blocks: Bytes) {
         let id = *self.id.get_or_insert_with(|| self.combiner.join());
         self.combiner.push(id, blocks);
     }
@@ -138,10 +139,10 @@ impl Md5Stream {
         let Some(id) = self.id else { return };
         let mut spawn = self
             .spawn
-            .filter(|_| self.len > LONG_LEN && matches!(until, Until::Room));
-        while let Some(run) = poll_fn(|context| self.combiner.poll_turn(id, until, context)).await {
-            if let Some(spawn) = spawn.take_if(|_| run.is_alone) {
-                spawn(Box::new(move || run.hash_while_alone()));
+            .filter(|_| self.len > LONG_LEN && matches!(until, Until::HasCapacity));
+        while let Some(run) = poll_fn(|context| self.combiner.poll_run(id, until, context)).await {
+            if let Some(spawn) = spawn.take_if(|_| run.is_only_stream) {
+                spawn(Box::new(move || run.hash_while_only_stream()));
                 continue;
             }
             if run.hash() {

@@ -34,7 +34,7 @@ impl TokenBucket {
     /// Creates a full bucket that holds one second's tokens.
     pub fn full(per_second: u64, now: Instant) -> Self {
         let mut bucket = Self::empty(per_second, Duration::from_secs(1), now);
-        bucket.balance = bucket.income(bucket.burst);
+        bucket.balance = bucket.refill_during(bucket.burst);
         bucket
     }
 
@@ -53,7 +53,7 @@ impl TokenBucket {
     /// refill.
     pub fn take(&mut self, count: u64, now: Instant) {
         self.fill(now);
-        self.balance = (self.balance - i128::from(count) * ONE).max(-self.income(MAX_DEBT));
+        self.balance = (self.balance - i128::from(count) * ONE).max(-self.refill_during(MAX_DEBT));
     }
 
     /// Takes tokens without capping the debt, and returns the time until the debt is repaid.
@@ -71,14 +71,14 @@ impl TokenBucket {
 
     fn fill(&mut self, now: Instant) {
         // Concurrent callers may arrive in a different order than they read the clock.
-        let income = self.income(now.saturating_duration_since(self.as_of));
+        let refill_during = self.refill_during(now.saturating_duration_since(self.as_of));
         self.as_of = self.as_of.max(now);
-        let most = self.income(self.burst);
-        self.balance = self.balance.saturating_add(income).min(most);
+        let most = self.refill_during(self.burst);
+        self.balance = self.balance.saturating_add(refill_during).min(most);
     }
 
     /// Returns the refill during `time`, in billionths of a token.
-    fn income(&self, time: Duration) -> i128 {
+    fn refill_during(&self, time: Duration) -> i128 {
         i128::from(self.per_second).saturating_mul(time.as_nanos().cast_signed())
     }
 }

@@ -54,11 +54,11 @@ impl Secret {
 
     /// Derives a value with HMAC-SHA256. It can't be computed without the key, and differs for each
     /// `purpose`.
-    pub(crate) fn derive(&self, purpose: &str, about: &[&[u8]]) -> [u8; 32] {
+    pub(crate) fn derive(&self, purpose: &str, inputs: &[&[u8]]) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.bytes());
         let mut context = hmac::Context::with_key(&key);
         context.update(purpose.as_bytes());
-        for part in about {
+        for part in inputs {
             context.update(part);
         }
         let mut derived = [0; 32];
@@ -117,11 +117,16 @@ pub type WrappedKey = Vec<u8>;
 #[error("can't unwrap the data key: it was wrapped by a different key, or its row was altered")]
 pub struct UnwrapError;
 
-/// Wraps the data key of `blob` with a key derived from `by` for `purpose`.
-pub(crate) fn wrap(by: &Secret, purpose: &str, blob: &[u8; 16], data: &DataKey) -> WrappedKey {
+/// Wraps the data key of `blob` with a key derived from `wrapping_key` for `purpose`.
+pub(crate) fn wrap(
+    wrapping_key: &Secret,
+    purpose: &str,
+    blob: &[u8; 16],
+    data: &DataKey,
+) -> WrappedKey {
     let mut nonce = [0; NONCE_LEN];
     fill(&mut nonce);
-    let mut wrapping = by.derive(purpose, &[blob]);
+    let mut wrapping = wrapping_key.derive(purpose, &[blob]);
     let mut sealed = *data.0.bytes();
     let tag = cipher(&wrapping)
         .seal_in_place_separate_tag(
@@ -136,16 +141,16 @@ pub(crate) fn wrap(by: &Secret, purpose: &str, blob: &[u8; 16], data: &DataKey) 
 
 /// Unwraps the result of [`wrap`].
 pub(crate) fn unwrap(
-    by: &Secret,
+    wrapping_key: &Secret,
     purpose: &str,
     blob: &[u8; 16],
     wrapped: &[u8],
 ) -> Result<DataKey, UnwrapError> {
     let (mut wrapping, wrapped) = match wrapped {
         [VERSION, wrapped @ ..] if wrapped.len() == WRAPPED_LEN => {
-            (by.derive(purpose, &[blob]), wrapped)
+            (wrapping_key.derive(purpose, &[blob]), wrapped)
         }
-        _ if wrapped.len() == WRAPPED_LEN => (by.derive(purpose, &[]), wrapped),
+        _ if wrapped.len() == WRAPPED_LEN => (wrapping_key.derive(purpose, &[]), wrapped),
         _ => return Err(UnwrapError),
     };
     let (nonce, sealed) = wrapped
@@ -170,38 +175,51 @@ mod tests {
 
     #[test]
     fn a_wrapped_key_opens_for_its_key_purpose_and_blob_only() {
-        let (by, other) = (Secret::random(), Secret::random());
+        let (wrapping_key, other) = (Secret::random(), Secret::random());
         let data = DataKey::random();
         let blob = [7; 16];
-        let wrapped = wrap(&by, "a", &blob, &data);
+        let wrapped = wrap(&wrapping_key, "a", &blob, &data);
         assert_eq!(wrapped.len(), 1 + WRAPPED_LEN);
-        assert!(unwrap(&by, "a", &blob, &wrapped).unwrap().is(&data));
+        assert!(
+            unwrap(&wrapping_key, "a", &blob, &wrapped)
+                .unwrap()
+                .is(&data)
+        );
         assert_eq!(
             unwrap(&other, "a", &blob, &wrapped).unwrap_err(),
             UnwrapError
         );
-        assert_eq!(unwrap(&by, "b", &blob, &wrapped).unwrap_err(), UnwrapError);
         assert_eq!(
-            unwrap(&by, "a", &[8; 16], &wrapped).unwrap_err(),
+            unwrap(&wrapping_key, "b", &blob, &wrapped).unwrap_err(),
+            UnwrapError
+        );
+        assert_eq!(
+            unwrap(&wrapping_key, "a", &[8; 16], &wrapped).unwrap_err(),
             UnwrapError
         );
         for at in 0..wrapped.len() {
             let mut changed = wrapped.clone();
             changed[at] ^= 1;
-            assert_eq!(unwrap(&by, "a", &blob, &changed).unwrap_err(), UnwrapError);
             assert_eq!(
-                unwrap(&by, "a", &blob, &wrapped[..at]).unwrap_err(),
+                unwrap(&wrapping_key, "a", &blob, &changed).unwrap_err(),
+                UnwrapError
+            );
+            assert_eq!(
+                unwrap(&wrapping_key, "a", &blob, &wrapped[..at]).unwrap_err(),
                 UnwrapError
             );
         }
         let longer = [&wrapped[..], &[0]].concat();
-        assert_eq!(unwrap(&by, "a", &blob, &longer).unwrap_err(), UnwrapError);
+        assert_eq!(
+            unwrap(&wrapping_key, "a", &blob, &longer).unwrap_err(),
+            UnwrapError
+        );
     }
 
     /// Keys that were wrapped in any stored format must stay readable.
     #[test]
     fn the_golden_keys_unwrap() {
-        let by = Secret::of(&[1; KEY_LEN]).unwrap();
+        let wrapping_key = Secret::of(&[1; KEY_LEN]).unwrap();
         for wrapped in [
             "aa312fd77038ff34d1c2e5a25423f5fbc715bea99123bbc5d7b345508b16\
              1dcea9be2dda8d54faab202e8eac40a91b4fa0eb00bde9bbac2bb63a9a3f",
@@ -209,17 +227,17 @@ mod tests {
              2882f32669a4c06afe60f6ef3a896254909b6b8943d905c233ec6ba0278a",
         ] {
             let wrapped = hex::decode(wrapped).unwrap();
-            let opened = unwrap(&by, "golden", &[2; 16], &wrapped).unwrap();
+            let opened = unwrap(&wrapping_key, "golden", &[2; 16], &wrapped).unwrap();
             assert!(opened.is(&DataKey::fixed(3)));
         }
     }
 
     #[test]
     fn no_two_wraps_are_alike_and_no_key_is_printed() {
-        let (by, data) = (Secret::random(), DataKey::fixed(1));
+        let (wrapping_key, data) = (Secret::random(), DataKey::fixed(1));
         assert_ne!(
-            wrap(&by, "a", &[0; 16], &data),
-            wrap(&by, "a", &[0; 16], &data)
+            wrap(&wrapping_key, "a", &[0; 16], &data),
+            wrap(&wrapping_key, "a", &[0; 16], &data)
         );
         assert_eq!(format!("{data:?}"), "DataKey");
     }

@@ -101,9 +101,9 @@ impl MasterKey {
     /// # Errors
     /// If the line or the key is malformed, or the id does not match the key.
     pub fn from_line(line: &str) -> Result<Self, BadKeyring> {
-        let mut words = line.split_ascii_whitespace();
+        let mut fields = line.split_ascii_whitespace();
         let (Some(id), Some(key), Some(time), None) =
-            (words.next(), words.next(), words.next(), words.next())
+            (fields.next(), fields.next(), fields.next(), fields.next())
         else {
             return Err(BadKeyring::Line);
         };
@@ -174,13 +174,13 @@ pub struct Keyring(Arc<RwLock<Ring>>);
 struct Ring {
     /// Newest first.
     keys: Vec<Arc<MasterKey>>,
-    wraps: Wraps,
+    wraps: WrappingChoice,
     /// Ids of the keys that must not wrap data keys.
     reserved: Vec<String>,
 }
 
 /// How the wrapping key is chosen.
-enum Wraps {
+enum WrappingChoice {
     Newest,
     /// The key with this id wraps. `None` means that no key does.
     Shared(Option<String>),
@@ -189,9 +189,9 @@ enum Wraps {
 impl Ring {
     fn wrapping(&self) -> Result<&Arc<MasterKey>, NoWrappingKey> {
         match &self.wraps {
-            Wraps::Newest => self.keys.first().ok_or(NoWrappingKey::Undecided),
-            Wraps::Shared(None) => Err(NoWrappingKey::Undecided),
-            Wraps::Shared(Some(id)) => {
+            WrappingChoice::Newest => self.keys.first().ok_or(NoWrappingKey::Undecided),
+            WrappingChoice::Shared(None) => Err(NoWrappingKey::Undecided),
+            WrappingChoice::Shared(Some(id)) => {
                 let key = self.keys.iter().find(|key| key.id.as_str() == id);
                 key.ok_or_else(|| NoWrappingKey::Missing(id.clone()))
             }
@@ -206,25 +206,25 @@ impl Keyring {
     /// # Errors
     /// `Empty` if there are no keys.
     pub fn new(keys: impl IntoIterator<Item = MasterKey>) -> Result<Self, BadKeyring> {
-        let keys = each_once(keys);
+        let keys = deduplicate(keys);
         if keys.is_empty() {
             return Err(BadKeyring::Empty);
         }
-        Ok(Self::of(keys, Wraps::Newest))
+        Ok(Self::of(keys, WrappingChoice::Newest))
     }
 
     /// Creates the keyring of a single server that has no key yet. The newest key added will wrap.
     pub fn empty() -> Self {
-        Self::of(Vec::new(), Wraps::Newest)
+        Self::of(Vec::new(), WrappingChoice::Newest)
     }
 
     /// Creates the keyring of a process that shares stored data with other processes. No key wraps
     /// until [`Keyring::wrap_by`] selects one. `keys` may be empty.
     pub fn shared(keys: impl IntoIterator<Item = MasterKey>) -> Self {
-        Self::of(each_once(keys), Wraps::Shared(None))
+        Self::of(deduplicate(keys), WrappingChoice::Shared(None))
     }
 
-    fn of(keys: Vec<Arc<MasterKey>>, wraps: Wraps) -> Self {
+    fn of(keys: Vec<Arc<MasterKey>>, wraps: WrappingChoice) -> Self {
         Self(Arc::new(RwLock::new(Ring {
             keys,
             wraps,
@@ -273,13 +273,13 @@ impl Keyring {
 
     /// Returns whether the wrapping key is chosen together with other processes.
     pub fn is_shared(&self) -> bool {
-        matches!(self.read().wraps, Wraps::Shared(_))
+        matches!(self.read().wraps, WrappingChoice::Shared(_))
     }
 
     /// Selects the wrapping key by id, even if the keyring lacks that key. `None` disables
     /// wrapping.
     pub fn wrap_by(&self, id: Option<String>) {
-        self.change().wraps = Wraps::Shared(id);
+        self.change().wraps = WrappingChoice::Shared(id);
     }
 
     /// Adds a key as the newest.
@@ -349,14 +349,14 @@ impl fmt::Debug for Keyring {
     }
 }
 
-fn each_once(keys: impl IntoIterator<Item = MasterKey>) -> Vec<Arc<MasterKey>> {
-    let mut kept: Vec<Arc<MasterKey>> = Vec::new();
+fn deduplicate(keys: impl IntoIterator<Item = MasterKey>) -> Vec<Arc<MasterKey>> {
+    let mut unique: Vec<Arc<MasterKey>> = Vec::new();
     for key in keys {
-        if kept.iter().all(|other| other.id != key.id) {
-            kept.push(Arc::new(key));
+        if unique.iter().all(|other| other.id != key.id) {
+            unique.push(Arc::new(key));
         }
     }
-    kept
+    unique
 }
 
 /// Domain separation labels. A key or code derived for one purpose is useless for another.
@@ -413,25 +413,28 @@ mod tests {
         let again = MasterKey::from_line(&line).unwrap();
         assert_eq!((again.id(), again.created_ms()), (key.id(), 42));
         assert_eq!(again.secret.bytes(), key.secret.bytes());
-        let words: Vec<&str> = line.split(' ').collect();
+        let fields: Vec<&str> = line.split(' ').collect();
         let other = MasterKey::random(1).line();
         let others = other.split(' ').nth(1).unwrap();
         for (wrong, error) in [
-            (format!("{} {others} 42", words[0]), None),
+            (format!("{} {others} 42", fields[0]), None),
             (
-                format!("{} {} x", words[0], words[1]),
+                format!("{} {} x", fields[0], fields[1]),
                 Some(BadKeyring::Line),
             ),
-            (format!("{} {}", words[0], words[1]), Some(BadKeyring::Line)),
-            (format!("{} short 42", words[0]), Some(BadKeyring::Key)),
+            (
+                format!("{} {}", fields[0], fields[1]),
+                Some(BadKeyring::Line),
+            ),
+            (format!("{} short 42", fields[0]), Some(BadKeyring::Key)),
             (String::new(), Some(BadKeyring::Line)),
         ] {
             let found = MasterKey::from_line(&wrong).unwrap_err();
-            let mismatch = BadKeyring::Mismatch(words[0].to_owned());
+            let mismatch = BadKeyring::Mismatch(fields[0].to_owned());
             assert_eq!(found, error.unwrap_or(mismatch), "{wrong}");
             assert!(!found.to_string().contains(others));
         }
-        assert!(!format!("{key:?}").contains(words[1]));
+        assert!(!format!("{key:?}").contains(fields[1]));
     }
 
     /// Metadata rows refer to keys by id, so stored data is readable only if the ids never change.

@@ -174,12 +174,12 @@ impl Pool {
     }
 
     fn take(&mut self, size: usize) -> Option<Memory> {
-        let place = self
+        let index = self
             .idle
             .iter()
             .rposition(|memory| memory.pooled_size() == size)?;
         self.bytes -= size;
-        self.idle.remove(place)
+        self.idle.remove(index)
     }
 
     /// Adds a buffer to the pool, and returns the evicted buffers.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Maximum delay. With 16 clients it saves a tenth of the CPU time.
-const LONGEST: Duration = Duration::from_millis(1);
+const MAX_DELAY: Duration = Duration::from_millis(1);
 /// Number of waiting writers that share a sync well enough without a delay.
 const ENOUGH_WAITING: usize = 8;
 
@@ -26,22 +26,22 @@ impl CommitDelay {
     pub fn record(&mut self, len: usize, took: Duration) {
         self.0 = match len {
             0 | 1 => Duration::ZERO,
-            _ => took.min(LONGEST),
+            _ => took.min(MAX_DELAY),
         };
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CommitDelay, Duration, ENOUGH_WAITING, LONGEST};
+    use super::{CommitDelay, Duration, ENOUGH_WAITING, MAX_DELAY};
 
     #[test]
     fn only_few_writers_that_come_concurrently_wait() {
         let mut delay = CommitDelay::default();
         for (len, took, expected) in [
-            (2, LONGEST / 2, LONGEST / 2),
-            (1, LONGEST, Duration::ZERO),
-            (9, LONGEST * 100, LONGEST),
+            (2, MAX_DELAY / 2, MAX_DELAY / 2),
+            (1, MAX_DELAY, Duration::ZERO),
+            (9, MAX_DELAY * 100, MAX_DELAY),
         ] {
             delay.record(len, took);
             assert_eq!(delay.before(0), expected);

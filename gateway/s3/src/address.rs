@@ -58,13 +58,13 @@ impl Addressing {
 
     /// Returns whether the host is one of the domains or a subdomain of one.
     fn covers(&self, host: &str) -> bool {
-        lowest_domain(host, &self.domains).is_some()
+        most_specific_domain(host, &self.domains).is_some()
     }
 
     /// Returns the bucket that the request would address if [`LOCALHOST`] were a configured domain.
     /// Returns `None` for hosts within a configured domain.
     pub fn below_localhost(&self, head: &Parts) -> Option<BucketName> {
-        let host = plain(host(head)?);
+        let host = normalize_host(host(head)?);
         if self.covers(&host) {
             return None;
         }
@@ -83,13 +83,13 @@ impl Addressing {
     /// Returns the request's host and, if it is outside all configured domains, the bucket names
     /// that it could begin with.
     pub fn possible_buckets(&self, head: &Parts) -> (String, Vec<BucketName>) {
-        let host = plain(host(head).unwrap_or_default());
+        let host = normalize_host(host(head).unwrap_or_default());
         if self.covers(&host) || host.parse::<IpAddr>().is_ok() {
             return (host, Vec::new());
         }
         let names = host.match_indices('.').map(|(at, _)| &host[..at]);
         let buckets = names.filter_map(|name| BucketName::parse_addressed(name).ok());
-        let buckets = buckets.take(MAX_POSSIBLE).collect();
+        let buckets = buckets.take(MAX_CANDIDATE_BUCKETS).collect();
         (host, buckets)
     }
 
@@ -101,9 +101,9 @@ impl Addressing {
     /// Returns the bucket whose website the request's host names under one of `website_domains`. If
     /// a website domain and an S3 domain are nested, the host belongs to the more specific one.
     pub fn website_in_host(&self, head: &Parts, website_domains: &[String]) -> Option<String> {
-        let host = plain(host(head)?);
-        let domain = lowest_domain(&host, website_domains)?;
-        if lowest_domain(&host, &self.domains).is_some_and(|s3| s3.len() >= domain.len()) {
+        let host = normalize_host(host(head)?);
+        let domain = most_specific_domain(&host, website_domains)?;
+        if most_specific_domain(&host, &self.domains).is_some_and(|s3| s3.len() >= domain.len()) {
             return None;
         }
         Some(host.strip_suffix(domain)?.strip_suffix('.')?.to_owned())
@@ -112,7 +112,7 @@ impl Addressing {
     /// Returns the bucket that the host names, if any. Of nested domains, the more specific one
     /// applies. A configured domain is never treated as a bucket of another domain.
     fn bucket_of(&self, host: &str) -> Option<String> {
-        let host = plain(host);
+        let host = normalize_host(host);
         if self.domains.contains(&host) {
             return None;
         }
@@ -130,12 +130,12 @@ impl Addressing {
 /// default.
 const LOCALHOST: &str = "localhost";
 /// The path prefix of AWS's S3 Control API, whose host names begin with an account number.
-const CONTROL: &str = "/v20180820/";
+const CONTROL_API_PREFIX: &str = "/v20180820/";
 /// Maximum number of candidate buckets taken from one host name.
-const MAX_POSSIBLE: usize = 8;
+const MAX_CANDIDATE_BUCKETS: usize = 8;
 
 /// Returns the longest of `domains` that equals `host` or is a parent domain of it.
-fn lowest_domain<'d>(host: &str, domains: &'d [String]) -> Option<&'d str> {
+fn most_specific_domain<'d>(host: &str, domains: &'d [String]) -> Option<&'d str> {
     let covers = |domain: &&str| {
         host.strip_suffix(*domain)
             .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
@@ -148,7 +148,7 @@ fn lowest_domain<'d>(host: &str, domains: &'d [String]) -> Option<&'d str> {
 }
 
 /// Normalizes a host: removes the port and a final dot, and converts it to lower case.
-fn plain(host: &str) -> String {
+fn normalize_host(host: &str) -> String {
     let host = without_port(host);
     host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
 }
@@ -180,7 +180,7 @@ impl Target {
     /// S3 Control API, whose clients then fall back to S3.
     pub fn of(head: &Parts, addressing: &Addressing) -> Result<Self, S3Error> {
         let path = head.uri.path();
-        if path.starts_with(CONTROL) && head.headers.contains_key(header::ACCOUNT_ID) {
+        if path.starts_with(CONTROL_API_PREFIX) && head.headers.contains_key(header::ACCOUNT_ID) {
             return Err(S3Error::new(ErrorCode::MethodNotAllowed).for_control_api());
         }
         let path = path.strip_prefix('/').unwrap_or(path);

@@ -46,14 +46,14 @@ impl Headers {
         let is_presigned = query.is_presigned();
         for (name, value) in query.iter() {
             let name = name.to_ascii_lowercase();
-            let of_aws = name.starts_with("x-amz-") && !is_not_hoisted(&name, value);
-            let counts = of_aws || (is_presigned && is_hoisted(&name));
+            let is_amz_header = name.starts_with("x-amz-") && !is_not_hoisted(&name, value);
+            let counts = is_amz_header || (is_presigned && is_hoisted(&name));
             if !counts {
                 continue;
             }
             // For content headers, a real header overrides the query, because browsers extend the
             // signed value.
-            if DESCRIBING.contains(&name.as_str()) && head.headers.contains_key(&name) {
+            if CONTENT_HEADERS.contains(&name.as_str()) && head.headers.contains_key(&name) {
                 continue;
             }
             let invalid = || S3Error::invalid_argument("Invalid header", &name, value);
@@ -248,7 +248,7 @@ fn text<'v>(name: &HeaderName, value: &'v HeaderValue) -> Result<&'v str, S3Erro
 }
 
 /// The content headers that are stored with an object and returned with it, in lower case.
-const DESCRIBING: [&str; 6] = [
+const CONTENT_HEADERS: [&str; 6] = [
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -282,7 +282,7 @@ pub fn is_hoisted(name: &str) -> bool {
 /// signature's parameters, and to the checksum of an empty body and its algorithm, which presigners
 /// add to every URL because they have no body.
 fn is_not_hoisted(name: &str, value: &str) -> bool {
-    const OF_THE_SIGNATURE: [&str; 8] = [
+    const SIGNATURE_PARAMETERS: [&str; 8] = [
         "x-amz-algorithm",
         "x-amz-content-sha256",
         "x-amz-credential",
@@ -292,7 +292,7 @@ fn is_not_hoisted(name: &str, value: &str) -> bool {
         "x-amz-signature",
         "x-amz-signedheaders",
     ];
-    OF_THE_SIGNATURE.contains(&name)
+    SIGNATURE_PARAMETERS.contains(&name)
         || ChecksumAlgorithm::from_header(name)
             .is_some_and(|it| ChecksumHasher::checksum(it, &[]).text() == value)
         || name == header::SDK_CHECKSUM_ALGORITHM.as_str()
@@ -303,10 +303,10 @@ fn is_not_hoisted(name: &str, value: &str) -> bool {
 enum Rule {
     /// The header's feature is not implemented.
     Refuse,
-    /// The values in `built` are implemented. Those in `known` exist at AWS but are not
+    /// The values in `implemented` are accepted. Those in `known` exist at AWS but are not
     /// implemented. Any other value is invalid.
     Canned {
-        built: &'static [&'static str],
+        implemented: &'static [&'static str],
         known: &'static [&'static str],
     },
     /// The operations that use the header parse it.
@@ -318,21 +318,21 @@ const BY_NAME: &[(&str, Rule)] = &[
     (
         "x-amz-bucket-object-lock-enabled",
         Rule::Canned {
-            built: &["true", "True", "TRUE", "false", "False", "FALSE"],
+            implemented: &["true", "True", "TRUE", "false", "False", "FALSE"],
             known: &[],
         },
     ),
     (
         "x-amz-bypass-governance-retention",
         Rule::Canned {
-            built: &["true", "True", "TRUE", "false", "False", "FALSE"],
+            implemented: &["true", "True", "TRUE", "false", "False", "FALSE"],
             known: &[],
         },
     ),
     (
         "x-amz-bucket-namespace",
         Rule::Canned {
-            built: &["global"],
+            implemented: &["global"],
             known: &["account-regional"],
         },
     ),
@@ -353,14 +353,14 @@ const BY_NAME: &[(&str, Rule)] = &[
     (
         "x-amz-object-annotation-directive",
         Rule::Canned {
-            built: &["COPY", "EXCLUDE"],
+            implemented: &["COPY", "EXCLUDE"],
             known: &[],
         },
     ),
     (
         "x-amz-object-lock-event-hold",
         Rule::Canned {
-            built: &["OFF"],
+            implemented: &["OFF"],
             known: &["ON"],
         },
     ),
@@ -383,7 +383,7 @@ const BY_NAME: &[(&str, Rule)] = &[
     (
         "x-amz-tagging-directive",
         Rule::Canned {
-            built: &["COPY", "REPLACE"],
+            implemented: &["COPY", "REPLACE"],
             known: &[],
         },
     ),
@@ -411,7 +411,7 @@ fn check(name: &str, value: &str) -> Result<(), S3Error> {
         return check_checksum_name(name, value);
     };
     match *rule {
-        Rule::Canned { built, .. } if built.contains(&value) => Ok(()),
+        Rule::Canned { implemented, .. } if implemented.contains(&value) => Ok(()),
         Rule::Refuse => Err(S3Error::header_not_implemented(name, value)),
         Rule::Canned { known, .. } if known.contains(&value) => {
             Err(S3Error::header_not_implemented(name, value))

@@ -41,7 +41,7 @@ macro_rules! operations {
             /// Lists buckets.
             read ListBuckets(ListBucketsInput) -> ListBucketsOutput {
                 method: list_buckets,
-                answer: |asked, page| document(xml::list_buckets(asked, &page)),
+                answer: |input, page| document(xml::list_buckets(input, &page)),
             }
 
             /// Returns a bucket's region.
@@ -83,7 +83,7 @@ macro_rules! operations {
             /// Reads an object's headers.
             read HeadObject(HeadObjectInput) -> HeadObjectOutput {
                 method: head_object,
-                answer: |asked, object| response::head_object(asked, &object),
+                answer: |input, object| response::head_object(input, &object),
             }
 
             /// Deletes an object or a version.
@@ -118,19 +118,19 @@ macro_rules! operations {
             /// Lists objects, version 1.
             read ListObjects(ListObjectsInput) -> ListObjectsOutput {
                 method: list_objects,
-                answer: |asked, page| document(xml::list_objects(asked, &page)),
+                answer: |input, page| document(xml::list_objects(input, &page)),
             }
 
             /// Lists objects, version 2.
             read ListObjectsV2(ListObjectsV2Input) -> ListObjectsV2Output {
                 method: list_objects_v2,
-                answer: |asked, page| document(xml::list_objects_v2(asked, &page)),
+                answer: |input, page| document(xml::list_objects_v2(input, &page)),
             }
 
             /// Lists versions.
             read ListObjectVersions(ListObjectVersionsInput) -> ListObjectVersionsOutput {
                 method: list_object_versions,
-                answer: |asked, page| document(xml::list_object_versions(asked, &page)),
+                answer: |input, page| document(xml::list_object_versions(input, &page)),
             }
 
             /// Begins a multipart upload.
@@ -154,13 +154,13 @@ macro_rules! operations {
             /// Lists an upload's parts.
             read ListParts(ListPartsInput) -> ListPartsOutput {
                 method: list_parts,
-                answer: |asked, page| response::list_parts(asked, &page),
+                answer: |input, page| response::list_parts(input, &page),
             }
 
             /// Lists open uploads.
             read ListMultipartUploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput {
                 method: list_multipart_uploads,
-                answer: |asked, page| document(xml::list_multipart_uploads(asked, &page)),
+                answer: |input, page| document(xml::list_multipart_uploads(input, &page)),
             }
 
             /// Assembles an object from its parts.
@@ -178,7 +178,7 @@ macro_rules! operations {
             /// Returns an object's attributes.
             read GetObjectAttributes(GetObjectAttributesInput) -> GetObjectAttributesOutput {
                 method: get_object_attributes,
-                answer: |asked, object| response::get_object_attributes(asked, &object),
+                answer: |input, object| response::get_object_attributes(input, &object),
             }
 
             /// Replaces the tags of an object's version.
@@ -352,7 +352,7 @@ macro_rules! operations {
             /// Lists a bucket's snapshots, the newest first.
             read ListSnapshots(ListSnapshotsInput) -> ListSnapshotsOutput {
                 method: list_snapshots,
-                answer: |asked, page| document(xml::snapshot::list_snapshots(asked, &page)),
+                answer: |input, page| document(xml::snapshot::list_snapshots(input, &page)),
             }
 
             /// Deletes a snapshot.
@@ -364,7 +364,7 @@ macro_rules! operations {
             /// Reads a bucket's change feed after a cursor.
             read ListChanges(ListChangesInput) -> ListChangesOutput {
                 method: list_changes,
-                answer: |asked, page| document(xml::snapshot::list_changes(asked, &page)),
+                answer: |input, page| document(xml::snapshot::list_changes(input, &page)),
             }
 
             /// Creates or renews a pin, which copies a prefix to a region and keeps it there.
@@ -376,7 +376,7 @@ macro_rules! operations {
             /// Lists a bucket's pins within a prefix.
             read ListPins(PinInput) -> Pins {
                 method: list_pins,
-                answer: |asked, pins| document(xml::pin::list_pins(asked, &pins)),
+                answer: |input, pins| document(xml::pin::list_pins(input, &pins)),
             }
 
             /// Releases a pin.

@@ -138,7 +138,7 @@ impl Session {
             .policy_holders::<IamUser>(self.account, arn, after("user:"), limit)
             .await?;
         holders.extend(users.into_iter().map(PolicyHolder::User));
-        let mut found = page.cut(holders, PolicyHolder::sort_key)?;
+        let mut found = page.build_page(holders, PolicyHolder::sort_key)?;
         found
             .items
             .retain(|holder| holder.path().starts_with(page.prefix()));

@@ -21,7 +21,7 @@ pub(crate) struct Subject {
     /// ARNs and ids that name the principal after the change.
     pub(crate) gained: Vec<String>,
     /// ARNs and ids that no longer name the principal.
-    pub(crate) shed: Vec<String>,
+    pub(crate) lost: Vec<String>,
     /// Condition keys or prefixes of keys, in lower case, whose values change.
     pub(crate) keys: Vec<String>,
 }
@@ -59,7 +59,7 @@ impl Session {
                 let text = document.to_string().to_lowercase();
                 subject.has_key_in(&text)
                     || names_any(&text, &subject.gained)
-                    || (text.contains("\"deny\"") && names_any(&text, &subject.shed))
+                    || (text.contains("\"deny\"") && names_any(&text, &subject.lost))
             });
             if is_affected {
                 return Err(IamError::AccessDenied(format!(
@@ -124,7 +124,7 @@ impl Session {
                 _ if statement.get("NotPrincipal").is_some() => {
                     !(uses_keys || names(&subject.gained))
                 }
-                Some("Deny") => !(uses_keys || names(&subject.shed)),
+                Some("Deny") => !(uses_keys || names(&subject.lost)),
                 _ => false,
             }
         })

@@ -57,8 +57,8 @@ impl PolicyChecker<'_> {
                 .await?
                 .into_iter()
                 .map(|it| it.name);
-            let of_aws = AWS_CLASSES.into_iter().chain(["STANDARD"]);
-            facts.storage_classes = Some(of_aws.map(str::to_owned).chain(own).collect());
+            let aws_classes = AWS_CLASSES.into_iter().chain(["STANDARD"]);
+            facts.storage_classes = Some(aws_classes.map(str::to_owned).chain(own).collect());
         }
         for named in policy.named_principals() {
             if let Some(account) = arn::account_of(&named).filter(|_| self.may_reveal(&named)) {

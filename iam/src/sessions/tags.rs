@@ -58,7 +58,7 @@ pub(crate) fn inherit(
 
 /// Returns the claims and tags of a token. A token with unreadable tags is rejected, because a Deny
 /// could depend on them.
-pub(super) fn of_token(claims: TokenClaims) -> Result<SessionAttributes> {
+pub(super) fn from_token(claims: TokenClaims) -> Result<SessionAttributes> {
     let invalid = |cause: &str| {
         OidcError::Invalid(format!(
             "The token's claim {TAGS_CLAIM} can't be used. {cause}"

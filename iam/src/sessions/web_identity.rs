@@ -26,17 +26,17 @@ impl Iam {
     #[boxed]
     pub async fn assume_role_with_web_identity<'a>(
         &'a self,
-        asked: &AssumeRole<'a>,
+        requested: &AssumeRole<'a>,
         (token, access_token): (&str, Option<&str>),
         connection: &Connection,
     ) -> Result<(TemporaryCredentials, OidcProvider, Claims)> {
         const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
         // Token files often end with a line break.
         let (account, token) = (
-            account_of_role(asked.role_arn)?,
+            account_of_role(requested.role_arn)?,
             token.trim_start_matches('\u{feff}').trim(),
         );
-        let refused = |reason: String| connection.trail.refusal(ACTION, asked.role_arn, reason);
+        let refused = |reason: String| connection.trail.refusal(ACTION, requested.role_arn, reason);
         let verified = self.verify_token(account, token).await;
         let (provider, mut claims) = verified.inspect_err(|error| refused(error.to_string()))?;
         connection
@@ -54,16 +54,16 @@ impl Iam {
                 claims.subject, provider.name
             ))
         };
-        let Some((role, trust)) = self.role_by_arn(asked.role_arn).await? else {
+        let Some((role, trust)) = self.role_by_arn(requested.role_arn).await? else {
             refused("the role does not exist".to_owned());
             return Err(refusal());
         };
         let attributes =
-            tags::of_token(claims.all.clone()).inspect_err(|error| refused(error.to_string()))?;
+            tags::from_token(claims.all.clone()).inspect_err(|error| refused(error.to_string()))?;
         let is_allowed = |action: &str| {
-            let own = [("sts:RoleSessionName", Some(asked.session_name))];
+            let own = [("sts:RoleSessionName", Some(requested.session_name))];
             let (request, arn) = (
-                connection.role_conditions(self, &role, asked, &own),
+                connection.role_conditions(self, &role, requested, &own),
                 role.arn(),
             );
             let conditions = SessionConditions {
@@ -76,7 +76,7 @@ impl Iam {
                 arn: &arn,
                 trust: &trust,
             };
-            connection.passes(&evaluate_web_identity(
+            connection.record_decision(&evaluate_web_identity(
                 &provider.name,
                 action,
                 trusted,
@@ -91,7 +91,7 @@ impl Iam {
                 "Not authorized to perform {TAG_SESSION}: the token has session tags. Allow that action in the role's trust policy."
             )));
         }
-        let new = self.role_session(&role, asked, attributes).await?;
+        let new = self.role_session(&role, requested, attributes).await?;
         let credentials = self
             .issue((new, parent(&provider, &claims)), None, connection)
             .await?;
@@ -175,7 +175,7 @@ impl Iam {
             user: Some(provider.user(&claims.subject, &name)),
             ..Identity::root(Account::first(), "")
         };
-        let attributes = tags::of_token(claims.all.clone())?;
+        let attributes = tags::from_token(claims.all.clone())?;
         if !attributes.tags.is_empty() {
             let policies: Vec<String> = groups
                 .iter()
@@ -221,7 +221,7 @@ impl Iam {
             attributes,
             request: &request,
         };
-        if connection.passes(&evaluate_identity(&person, TAG_SESSION, &arn, &conditions)) {
+        if connection.record_decision(&evaluate_identity(&person, TAG_SESSION, &arn, &conditions)) {
             return Ok(());
         }
         Err(IamError::AccessDenied(format!(

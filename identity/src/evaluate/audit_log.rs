@@ -2,7 +2,7 @@
 //! does not include.
 
 use super::search::Search;
-use super::{Evaluation, both, is_of_service};
+use super::{Evaluation, belongs_to_service, both};
 use crate::Outcome;
 use crate::decision::Reason;
 
@@ -41,5 +41,5 @@ pub fn is_change(action: &str) -> bool {
         let start = action.get(..read.len());
         start.is_some_and(|it| it.eq_ignore_ascii_case(read))
     };
-    is_of_service(action, "s3") && !starts_with("s3:Get") && !starts_with("s3:List")
+    belongs_to_service(action, "s3") && !starts_with("s3:Get") && !starts_with("s3:List")
 }

@@ -6,7 +6,7 @@
 //! readable in a way that escapes the Deny, for example anonymously.
 
 use super::Evaluation;
-use super::search::{Search, Sourced};
+use super::search::{NamedPolicy, Search};
 use crate::conditions::Context;
 use crate::decision::Reason;
 use crate::policy::{Effect, Extent, Statement, Truth};
@@ -81,14 +81,17 @@ impl Search<'_> {
         if OPENS_BUCKET.iter().any(is_action) {
             let objects = self.bases.iter().map(|base| arn::object(&base.name, ""));
             return Truth::all(
-                objects.map(|it| statement.is_about(self.action, &it, Extent::Prefix, values)),
+                objects
+                    .map(|it| statement.matches_request(self.action, &it, Extent::Prefix, values)),
             );
         }
         if !READS.iter().any(is_action) {
             return Truth::Yes;
         }
         let resources = self.bases.iter().map(|base| self.resource_in(base));
-        Truth::all(resources.map(|it| statement.is_about(self.action, &it, self.extent, values)))
+        Truth::all(
+            resources.map(|it| statement.matches_request(self.action, &it, self.extent, values)),
+        )
     }
 
     fn resource_in(&self, base: &BaseBucket) -> String {
@@ -111,7 +114,7 @@ impl<'a> Evaluation<'a> {
 
     fn inherited_deny(&self, base: &'a BaseBucket) -> Option<Reason<'a>> {
         if self.is_action(&OPENS_BUCKET) {
-            self.personal_read_deny(base)
+            self.caller_specific_read_deny(base)
                 .or_else(|| self.deny_in(base, self.search.action))
         } else if self.is_action(&READS) {
             self.deny_in(base, self.search.action)
@@ -122,15 +125,15 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn policies_in(&self, base: &'a BaseBucket) -> impl Iterator<Item = Sourced<'a>> + use<'a> {
-        let of_bucket = base.policy.as_deref().map(|it| ("the bucket policy", it));
+    fn policies_in(&self, base: &'a BaseBucket) -> impl Iterator<Item = NamedPolicy<'a>> + use<'a> {
+        let bucket_policy = base.policy.as_deref().map(|it| ("the bucket policy", it));
         self.user_policies()
             .chain(self.key_limit())
-            .chain(of_bucket)
+            .chain(bucket_policy)
     }
 
     /// Finds a Deny on reading the base that the caller could escape by reading anonymously.
-    fn personal_read_deny(&self, base: &'a BaseBucket) -> Option<Reason<'a>> {
+    fn caller_specific_read_deny(&self, base: &'a BaseBucket) -> Option<Reason<'a>> {
         let request = AnyRead(InBase {
             base,
             request: self.search.context.request,
@@ -151,7 +154,7 @@ impl<'a> Evaluation<'a> {
                 ..self.search
             };
             Some(Reason::OpensBase(
-                search.personal_deny(self.policies_in(base))?,
+                search.caller_specific_deny(self.policies_in(base))?,
                 &base.name,
             ))
         })

@@ -12,7 +12,7 @@ use crate::policy::{Effect, Extent, Named, Statement, Truth};
 use crate::{AccessPolicy, AccountId, BaseBucket, Conditions, Lookup};
 
 /// A policy with its name for explanations.
-pub(super) type Sourced<'a> = (&'a str, &'a AccessPolicy);
+pub(super) type NamedPolicy<'a> = (&'a str, &'a AccessPolicy);
 
 /// The request that statements are tested against.
 pub(super) struct Search<'a> {
@@ -42,12 +42,12 @@ impl Conditions for StatementValues<'_, '_> {
             return Some(format!("{IAM_PREFIX}{account}:oidc-provider/{name}")).into();
         }
         let claim = context.identity.and_then(|identity| {
-            let of_resource = context
+            let policy_account = context
                 .resource_account
                 .filter(|_| statement.principals.is_some());
             identity
                 .claims()?
-                .condition(key, of_resource.unwrap_or(identity.account.id))
+                .condition(key, policy_account.unwrap_or(identity.account.id))
         });
         claim.unwrap_or_else(|| context.get(key))
     }
@@ -57,7 +57,7 @@ impl<'a> Search<'a> {
     /// Returns the Deny that applies, `NeedsObject` if that depends on the object, or `None`.
     pub(super) fn deny<'p>(
         &self,
-        all: impl IntoIterator<Item = Sourced<'p>>,
+        all: impl IntoIterator<Item = NamedPolicy<'p>>,
     ) -> Option<Reason<'p>> {
         let mut undecided = None;
         for (cited, truth) in self.relevant(all, Effect::Deny, Named::ByAccount) {
@@ -75,12 +75,12 @@ impl<'a> Search<'a> {
     }
 
     /// Returns a Deny that may apply to the sender but does not apply to all callers alike.
-    pub(super) fn personal_deny<'p>(
+    pub(super) fn caller_specific_deny<'p>(
         &self,
-        all: impl IntoIterator<Item = Sourced<'p>>,
+        all: impl IntoIterator<Item = NamedPolicy<'p>>,
     ) -> Option<Cited<'p>> {
         self.relevant(all, Effect::Deny, Named::ByAccount)
-            .find(|(cited, truth)| *truth != Truth::No && !cited.statement.binds_everyone_alike())
+            .find(|(cited, truth)| *truth != Truth::No && !cited.statement.applies_to_all_callers())
             .map(|(cited, _)| cited)
     }
 
@@ -88,7 +88,7 @@ impl<'a> Search<'a> {
     /// one may apply.
     pub(super) fn allow(
         &self,
-        all: impl IntoIterator<Item = Sourced<'a>>,
+        all: impl IntoIterator<Item = NamedPolicy<'a>>,
         named: Named,
     ) -> Result<Reason<'a>, NearMiss<'a>> {
         let (mut undecided, mut missed) = (None, None);
@@ -114,7 +114,7 @@ impl<'a> Search<'a> {
     /// Returns the statements about this sender, action and resource, each with whether it applies.
     fn relevant<'p>(
         &self,
-        all: impl IntoIterator<Item = Sourced<'p>>,
+        all: impl IntoIterator<Item = NamedPolicy<'p>>,
         effect: Effect,
         named: Named,
     ) -> impl Iterator<Item = (Cited<'p>, Truth)> {
@@ -133,16 +133,18 @@ impl<'a> Search<'a> {
                 Some((account, name)) => cited.statement.names_provider(account, name) >= named,
                 None => {
                     cited.statement.names(self.context.identity) >= named
-                        && !cited.statement.must_name(self.action)
+                        && !cited.statement.requires_explicit_action(self.action)
                 }
             })
             .filter_map(move |cited| {
                 let statement = cited.statement;
                 let values = StatementValues(self, statement);
-                let is_about = statement.is_about(self.action, self.resource, self.extent, &values);
-                let is_about = Truth::all([is_about, self.includes_bases(statement, &values)]);
-                let applies = || Truth::all([is_about, statement.conditions_hold(&values)]);
-                (is_about != Truth::No).then(|| (cited, applies()))
+                let matches_request =
+                    statement.matches_request(self.action, self.resource, self.extent, &values);
+                let matches_request =
+                    Truth::all([matches_request, self.includes_bases(statement, &values)]);
+                let applies = || Truth::all([matches_request, statement.conditions_hold(&values)]);
+                (matches_request != Truth::No).then(|| (cited, applies()))
             })
     }
 }

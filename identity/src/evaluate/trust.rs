@@ -3,7 +3,7 @@
 //! The trust policy must always allow it. The caller's own policies must too, unless the trust policy names the caller
 //! directly and both are in one account.
 
-use super::search::Sourced;
+use super::search::NamedPolicy;
 use super::{Evaluation, both};
 use crate::conditions::Context;
 use crate::decision::Reason;
@@ -22,7 +22,7 @@ pub struct TrustedRole<'a> {
 }
 
 impl<'a> TrustedRole<'a> {
-    const fn policy(self) -> Sourced<'a> {
+    const fn policy(self) -> NamedPolicy<'a> {
         ("the role's trust policy", self.trust)
     }
 

@@ -271,7 +271,8 @@ impl<'a> Checker<'a> {
             {
                 continue;
             }
-            if matched(action, &UNUSED_ACTIONS).next().is_some() || names::is_of_other_service(text)
+            if matched(action, &UNUSED_ACTIONS).next().is_some()
+                || names::belongs_to_aws_only_service(text)
             {
                 unused.push(text);
                 continue;

@@ -5,7 +5,7 @@ use super::json::Json;
 use super::pattern::Syntax;
 use super::principals::Principals;
 use super::{Effect, Pattern, PatternSet, PolicyError, PolicyErrorKind, PolicyKind, Statement};
-use crate::evaluate::{is_bucket_action, is_of_service};
+use crate::evaluate::{belongs_to_service, is_bucket_action};
 use crate::limits::{
     BUCKET_POLICY_BYTES, IDENTITY_POLICY_CHARS, POLICY_TEXT_BYTES, POLICY_VARIABLES, policy_chars,
 };
@@ -171,7 +171,7 @@ impl Parser {
                         "`{text}` does not apply to buckets; use actions that begin with `s3:` or `holdfast:`"
                     ));
                 }
-                if self.kind == PolicyKind::Trust && !is_of_service(text, "sts") {
+                if self.kind == PolicyKind::Trust && !belongs_to_service(text, "sts") {
                     return Err(format!(
                         "`{text}` does not belong in a trust policy; use `sts:AssumeRole` or \
                          `sts:AssumeRoleWithWebIdentity`, and attach the role's rights as policies"

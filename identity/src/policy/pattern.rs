@@ -256,23 +256,23 @@ impl Pattern {
         // `row[j]`: some text leads to the current position of `self` and to position j of `other`.
         let mut row = vec![false; other.tokens.len() + 1];
         row[0] = true;
-        for ours in self.tokens.iter().map(Some).chain([None]) {
+        for own_token in self.tokens.iter().map(Some).chain([None]) {
             let mut next = vec![false; row.len()];
             for j in 0..row.len() {
-                let theirs = other.tokens.get(j);
+                let other_token = other.tokens.get(j);
                 if !row[j] {
                     continue;
                 }
-                if ours.is_some_and(is_open) || theirs.is_some_and(is_open) {
+                if own_token.is_some_and(is_open) || other_token.is_some_and(is_open) {
                     next[j] = true;
-                    if theirs.is_some() {
+                    if other_token.is_some() {
                         row[j + 1] = true;
                     }
-                } else if let (Some(&a), Some(&b)) = (ours, theirs) {
+                } else if let (Some(&a), Some(&b)) = (own_token, other_token) {
                     next[j + 1] |= a == b || a == Token::One || b == Token::One;
                 }
             }
-            if ours.is_some() {
+            if own_token.is_some() {
                 row = next;
             }
         }

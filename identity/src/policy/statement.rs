@@ -4,7 +4,7 @@ use super::condition::Condition;
 use super::principals::Principals;
 use super::{Named, Pattern, Truth};
 use crate::conditions::depends_on_principal;
-use crate::evaluate::is_of_service;
+use crate::evaluate::belongs_to_service;
 use crate::{AccountId, Conditions, Identity};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Statement {
     /// Whether `action` must be listed by name, and this statement does not list it. That applies
     /// to `sts:TagSession` in a trust policy. Callers who choose their own tags can pass every
     /// condition on `aws:PrincipalTag`, so a wildcard must not grant it.
-    pub(crate) fn must_name(&self, action: &str) -> bool {
+    pub(crate) fn requires_explicit_action(&self, action: &str) -> bool {
         let mut actions = self.actions.patterns.iter();
         action == "sts:TagSession"
             && self.effect == Effect::Allow
@@ -100,12 +100,12 @@ impl Statement {
         let mut actions = self.actions.patterns.iter();
         self.effect == Effect::Deny
             && !self.actions.is_negated
-            && is_of_service(action, "holdfast")
+            && belongs_to_service(action, "holdfast")
             && actions.any(|it| it.text().eq_ignore_ascii_case("s3:*"))
     }
 
     /// Tests whether the statement matches the action and the resource.
-    pub(crate) fn is_about(
+    pub(crate) fn matches_request(
         &self,
         action: &str,
         resource: &str,
@@ -140,7 +140,7 @@ impl Statement {
         unmet.map(Condition::label)
     }
 
-    pub(crate) fn binds_everyone_alike(&self) -> bool {
+    pub(crate) fn applies_to_all_callers(&self) -> bool {
         (self.principals.as_ref()).is_some_and(|it| !it.is_negated && it.include_everyone())
             && !self.keys().any(depends_on_principal)
     }

@@ -76,8 +76,8 @@ impl Authority {
     /// # Errors
     /// If `cluster` is not valid in a certificate.
     pub fn create(cluster: &str) -> Result<Zeroizing<String>, AuthorityError> {
-        let life = life_or("HOLDFAST_TEST_AUTHORITY_SECONDS", AUTHORITY_LIFE);
-        Self::self_signed(&authority_params(cluster, ROOT, life)?)
+        let lifetime = lifetime_or("HOLDFAST_TEST_AUTHORITY_SECONDS", AUTHORITY_LIFETIME);
+        Self::self_signed(&authority_params(cluster, ROOT, lifetime)?)
     }
 
     fn self_signed(params: &CertificateParams) -> Result<Zeroizing<String>, AuthorityError> {
@@ -155,9 +155,9 @@ impl Authority {
 
     fn delegate(&self, kind: &str) -> Result<Zeroizing<String>, AuthorityError> {
         let key = KeyPair::generate_for(ALGORITHM)?;
-        let mut params = authority_params(&self.certificate.cluster, kind, AUTHORITY_LIFE)?;
+        let mut params = authority_params(&self.certificate.cluster, kind, AUTHORITY_LIFETIME)?;
         // A renewal is valid from the start of its original, which may be older than the renewer.
-        params.not_before = moment(self.certificate.begins);
+        params.not_before = time_from_seconds(self.certificate.begins);
         let key_pem = Zeroizing::new(key.serialize_pem());
         Ok(Zeroizing::new(self.sign(params, &key)? + &key_pem))
     }
@@ -170,13 +170,17 @@ impl Authority {
     pub fn issue(&self, peer: &Peer) -> Result<Issued, AuthorityError> {
         self.issue_for(
             peer,
-            life_or("HOLDFAST_TEST_CERTIFICATE_SECONDS", PEER_LIFE),
+            lifetime_or("HOLDFAST_TEST_CERTIFICATE_SECONDS", PEER_LIFETIME),
         )
     }
 
-    pub(super) fn issue_for(&self, peer: &Peer, life: Duration) -> Result<Issued, AuthorityError> {
+    pub(super) fn issue_for(
+        &self,
+        peer: &Peer,
+        lifetime: Duration,
+    ) -> Result<Issued, AuthorityError> {
         let key = KeyPair::generate_for(ALGORITHM)?;
-        let params = peer_params(&self.certificate.cluster, peer, life)?;
+        let params = peer_params(&self.certificate.cluster, peer, lifetime)?;
         Ok(Issued {
             certificate: self.sign(params, &key)?,
             key: Zeroizing::new(key.serialize_pem()),
@@ -185,15 +189,15 @@ impl Authority {
 
     /// Signs `original` again, to expire one of its lifetimes from now.
     pub(super) fn extend(&self, original: &CertificateDer<'_>) -> Result<String, AuthorityError> {
-        let read = PeerCertificate::read(original)?;
+        let parsed_original = PeerCertificate::read(original)?;
         let parsed = EndEntityCert::try_from(original).map_err(CertificateError::from)?;
-        let (Some(peer), Some(fields)) = (&read.peer, fields(original)) else {
+        let (Some(peer), Some(fields)) = (&parsed_original.peer, fields(original)) else {
             return Err(CertificateError::NoPeer.into());
         };
-        let life = Duration::seconds(read.ends - read.begins);
-        let mut params = peer_params(&read.cluster, peer, life)?;
+        let lifetime = Duration::seconds(parsed_original.ends - parsed_original.begins);
+        let mut params = peer_params(&parsed_original.cluster, peer, lifetime)?;
         // Peers accept it even if this machine's clock is ahead.
-        params.not_before = moment(read.begins);
+        params.not_before = time_from_seconds(parsed_original.begins);
         params.serial_number = Some(SerialNumber::from_slice(parsed.serial()));
         self.sign(
             params,
@@ -211,7 +215,7 @@ impl Authority {
         if ends <= now() {
             return Err(AuthorityError::Expired { ends });
         }
-        params.not_after = params.not_after.min(moment(ends));
+        params.not_after = params.not_after.min(time_from_seconds(ends));
         params.use_authority_key_identifier_extension = true;
         let chain = if self.is_root() { "" } else { self.pem() };
         Ok(params.signed_by(key, &self.issuer)?.pem() + chain)
@@ -234,9 +238,9 @@ impl PublicKeyData for PublicKey<'_> {
 fn peer_params(
     cluster: &str,
     peer: &Peer,
-    life: Duration,
+    lifetime: Duration,
 ) -> Result<CertificateParams, AuthorityError> {
-    let mut params = params(cluster, Some(peer), life)?;
+    let mut params = params(cluster, Some(peer), lifetime)?;
     let name = peer.to_string();
     params.distinguished_name.push(DnType::CommonName, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -252,9 +256,9 @@ fn peer_params(
 fn authority_params(
     cluster: &str,
     kind: &str,
-    life: Duration,
+    lifetime: Duration,
 ) -> Result<CertificateParams, AuthorityError> {
-    let mut params = params(cluster, None, life)?;
+    let mut params = params(cluster, None, lifetime)?;
     let serial = params.serial_number.as_ref().map(SerialNumber::to_bytes);
     // The serial number gives two authorities of one cluster different names.
     let name = format!("{kind} {}", hex::encode(serial.unwrap_or_default()));
@@ -265,31 +269,31 @@ fn authority_params(
 }
 
 /// Tests shorten a lifetime with `variable`.
-fn life_or(variable: &str, default: Duration) -> Duration {
+fn lifetime_or(variable: &str, default: Duration) -> Duration {
     let seconds = std::env::var(variable).ok().and_then(|it| it.parse().ok());
     seconds.map_or(default, |it| {
         Duration::seconds(it).clamp(Duration::SECOND, default)
     })
 }
 
-fn moment(seconds: i64) -> OffsetDateTime {
+fn time_from_seconds(seconds: i64) -> OffsetDateTime {
     OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds))
 }
 
 fn params(
     cluster: &str,
     peer: Option<&Peer>,
-    life: Duration,
+    lifetime: Duration,
 ) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::default();
     let now = OffsetDateTime::now_utc();
     params.not_before = now
-        - if life.is_positive() {
-            CLOCKS_DIFFER.min(life / 10_i32)
+        - if lifetime.is_positive() {
+            MAX_CLOCK_SKEW.min(lifetime / 10_i32)
         } else {
-            CLOCKS_DIFFER
+            MAX_CLOCK_SKEW
         };
-    params.not_after = now + life;
+    params.not_after = now + lifetime;
     params.serial_number = Some(new_serial());
     params.subject_alt_names = vec![SanType::URI(id(cluster, peer).try_into()?)];
     params.distinguished_name = DistinguishedName::new();
@@ -312,11 +316,11 @@ fn new_serial() -> SerialNumber {
 }
 
 /// Long enough to outlive the machines. The root's key is kept offline.
-const AUTHORITY_LIFE: Duration = Duration::days(3650);
-const PEER_LIFE: Duration = Duration::days(365);
+const AUTHORITY_LIFETIME: Duration = Duration::days(3650);
+const PEER_LIFETIME: Duration = Duration::days(365);
 
 /// New certificates are backdated by up to this time, for machines whose clocks are behind.
-const CLOCKS_DIFFER: Duration = Duration::hours(1);
+const MAX_CLOCK_SKEW: Duration = Duration::hours(1);
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";

@@ -35,7 +35,7 @@ pub(super) struct Credentials {
     pub(super) renewer: Option<Arc<Authority>>,
     authorities: Arc<Authorities>,
     revoked: Arc<Revoked>,
-    contents: Contents,
+    contents: FileDigests,
 }
 
 struct Authorities {
@@ -54,7 +54,7 @@ pub(super) enum Expiry {
 
 /// Digests of the files from which the credentials were read.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-struct Contents {
+struct FileDigests {
     pair: [u8; 32],
     authorities: [u8; 32],
     revoked: [u8; 32],
@@ -80,7 +80,7 @@ impl Credentials {
             pair: Arc::new(pair.0),
             authorities: Arc::new(authorities),
             revoked: Arc::new(revoked),
-            contents: Contents {
+            contents: FileDigests {
                 pair: pair_content,
                 authorities: authorities_content,
                 revoked: revoked_content,
@@ -144,7 +144,7 @@ impl Credentials {
 
     /// Validates a certificate for `usage` at the current time, and returns the peer that it
     /// identifies.
-    pub(super) fn judge(
+    pub(super) fn validate_current(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -160,7 +160,8 @@ impl Credentials {
         )
     }
 
-    /// Like [`Self::judge`], but `expiry` decides whether an expired certificate is refused.
+    /// Like [`Self::validate_current`], but `expiry` decides whether an expired certificate is
+    /// refused.
     pub(super) fn validate(
         &self,
         certificate: &CertificateDer<'_>,
@@ -178,12 +179,12 @@ impl Credentials {
             let (serial, ends) = (root.serial.clone(), root.ends);
             return Err(Cause::AuthorityExpired { serial, ends });
         }
-        let at = if read.signer == Signer::Other {
+        let check_time = if read.signer == Signer::Other {
             now
         } else {
             now.min(read.ends)
         };
-        let serials = self.verify_path(certificate, intermediates, usage, at, provider);
+        let serials = self.verify_path(certificate, intermediates, usage, check_time, provider);
         let serials = serials.map_err(|error| Cause::Certificate(peer.clone(), error))?;
         if read.cluster != self.own.cluster {
             return Err(Cause::OtherCluster(peer, read.cluster));
@@ -203,27 +204,39 @@ impl Credentials {
                 return Err(Cause::NoOriginal(peer));
             }
         }
-        if at < now && expiry == Expiry::Enforced {
-            return Err(Cause::Expired { peer, ends: at });
+        if check_time < now && expiry == Expiry::Enforced {
+            return Err(Cause::Expired {
+                peer,
+                ends: check_time,
+            });
         }
         Ok((peer, read))
     }
 
-    /// Verifies a chain at the time `at`. Returns the serial numbers of the certificate and its intermediates.
+    /// Verifies a chain at the time `check_time`. Returns the serial numbers of the certificate and
+    /// its intermediates.
     fn verify_path(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         usage: KeyUsage,
-        at: i64,
+        check_time: i64,
         provider: &CryptoProvider,
     ) -> Result<Vec<String>, webpki::Error> {
         let parsed = EndEntityCert::try_from(certificate)?;
         let algorithms = provider.signature_verification_algorithms.all;
-        let at = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(at).unwrap_or(0)));
+        let check_time =
+            UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(check_time).unwrap_or(0)));
         let anchors = &self.authorities.anchors;
-        let path =
-            parsed.verify_for_usage(algorithms, anchors, intermediates, at, usage, None, None)?;
+        let path = parsed.verify_for_usage(
+            algorithms,
+            anchors,
+            intermediates,
+            check_time,
+            usage,
+            None,
+            None,
+        )?;
         let mut serials = vec![hex::encode(parsed.serial())];
         for intermediate in path.intermediate_certificates() {
             serials.push(hex::encode(intermediate.serial()));

@@ -51,7 +51,7 @@ enum Proof {
 struct SecretProof {
     me: Peer,
     file: PathBuf,
-    held: RwLock<LoadedSecrets>,
+    loaded: RwLock<LoadedSecrets>,
     replays: Mutex<Replays>,
 }
 
@@ -68,7 +68,7 @@ impl PeerIdentity {
     /// If they are missing or invalid, or belong to another process.
     pub fn load(config: &PeersConfig, me: Peer) -> Result<Self, PeerError> {
         let me = Peer::new(me.role, me.name)?;
-        Ok(Self::of(match config {
+        Ok(Self::new(match config {
             PeersConfig::Tls(files) => Proof::Tls(Arc::new(TlsProof::load(files, me)?)),
             PeersConfig::Secret { file } => Proof::Secret(SecretProof::load(file, me)?),
         }))
@@ -97,10 +97,10 @@ impl PeerIdentity {
     /// Returns an identity without credentials, which admits any client on this machine. For tests
     /// and trials.
     pub fn loopback_only() -> Self {
-        Self::of(Proof::Loopback)
+        Self::new(Proof::Loopback)
     }
 
-    fn of(proof: Proof) -> Self {
+    fn new(proof: Proof) -> Self {
         let refusals = Refusals::default();
         Self(Arc::new(Identity { proof, refusals }), Expiry::Enforced)
     }
@@ -133,12 +133,12 @@ impl PeerIdentity {
     /// If the sender is not an accepted peer. The reason is logged here.
     pub fn admit(&self, head: &Parts) -> Result<Peer, NotAdmitted> {
         let client = head.extensions.get::<SocketAddr>().copied();
-        let judged = match &self.0.proof {
+        let result = match &self.0.proof {
             Proof::Tls(proof) => proof.admit(head),
             Proof::Secret(proof) => proof.admit(head),
             Proof::Loopback => admit_loopback(client_address(head)),
         };
-        let admitted = judged.and_then(|peer| match peer.role {
+        let admitted = result.and_then(|peer| match peer.role {
             PeerRole::Gateway | PeerRole::Worker => Ok(peer),
             PeerRole::Node => Err(Cause::Role(peer)),
         });
@@ -200,7 +200,7 @@ impl PeerIdentity {
     /// Reloads the credential files periodically. Never returns.
     #[boxed]
     pub async fn watch(self) {
-        let mut ticks = interval(LOOK_AGAIN);
+        let mut ticks = interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut last_error, mut warned) = (None, None);
         loop {
@@ -216,14 +216,16 @@ impl PeerIdentity {
                 warn!(%error, "keeping the previous peer credentials");
             }
             last_error = error;
-            if warned.is_none_or(|at: Instant| at.elapsed() >= WARN_AGAIN) && self.warn_of_end() {
+            if warned.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL)
+                && self.warn_of_expiry()
+            {
                 warned = Some(Instant::now());
             }
         }
     }
 
     /// Logs a warning if the certificate's renewal is overdue. Returns whether it did.
-    fn warn_of_end(&self) -> bool {
+    fn warn_of_expiry(&self) -> bool {
         let status = self.certificate_status();
         let Some(own) = status.filter(|it| it.seconds_left < it.lifetime_seconds / 6) else {
             return false;
@@ -248,11 +250,11 @@ impl PeerIdentity {
 
 impl SecretProof {
     fn load(file: &Path, me: Peer) -> Result<Self, PeerError> {
-        let held = LoadedSecrets::read(file, &me)?;
+        let loaded = LoadedSecrets::read(file, &me)?;
         Ok(Self {
             me,
             file: file.to_owned(),
-            held: RwLock::new(held),
+            loaded: RwLock::new(loaded),
             replays: Mutex::new(Replays::since(now_ms())),
         })
     }
@@ -284,17 +286,17 @@ impl SecretProof {
 
     fn reload(&self) -> Result<(), PeerError> {
         let found = LoadedSecrets::read(&self.file, &self.me)?;
-        let mut held = self.held.write();
-        if held.content != found.content {
-            *held = found;
+        let mut loaded = self.loaded.write();
+        if loaded.content != found.content {
+            *loaded = found;
             info!("reloaded the peer secret");
         }
         Ok(())
     }
 
     fn secrets(&self) -> Arc<Secrets> {
-        let held = self.held.read();
-        Arc::clone(&held.secrets)
+        let loaded = self.loaded.read();
+        Arc::clone(&loaded.secrets)
     }
 }
 
@@ -342,6 +344,6 @@ fn now_ms() -> u64 {
 }
 
 /// Interval between reloads of the credential files.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-const WARN_AGAIN: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);

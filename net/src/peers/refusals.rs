@@ -26,7 +26,7 @@ pub(super) enum Cause {
     Signature(Peer),
     #[error(
         "the clock of {from} is {} this machine's, and the limit is 60 s: synchronise both clocks",
-        apart(*ahead_ms)
+        describe_skew(*ahead_ms)
     )]
     Clock { from: Peer, ahead_ms: i128 },
     #[error("the request from {0} is too old to be checked for replay")]
@@ -61,8 +61,8 @@ pub(super) enum Cause {
     OtherCluster(Peer, String),
     #[error("{0} is revoked (certificate {1})")]
     Revoked(Peer, String),
-    #[error("expected {meant}, but the peer is {found}")]
-    OtherNode { meant: Peer, found: Peer },
+    #[error("expected {expected}, but the peer is {found}")]
+    OtherNode { expected: Peer, found: Peer },
     #[error(
         "the request is from another machine, and this process has neither peer certificates nor \
          a peer secret"
@@ -77,39 +77,39 @@ pub(super) struct Refusals(Mutex<HashMap<Discriminant<Cause>, LogThrottle>>);
 #[derive(Debug)]
 struct LogThrottle {
     last: Instant,
-    unsaid: u64,
+    suppressed: u64,
 }
 
 impl Refusals {
     /// Logs a refusal, unless one of the same kind was logged recently.
     pub(super) fn log(&self, cause: &Cause, client: Option<SocketAddr>) {
-        let Some(unsaid) = self.count(cause) else {
+        let Some(suppressed) = self.count(cause) else {
             return;
         };
         let client = client.map_or_else(|| "unknown".to_owned(), |it| it.to_string());
-        warn!(%client, %cause, unsaid, "refused a peer request");
+        warn!(%client, %cause, unsaid = suppressed, "refused a peer request");
     }
 
     /// Returns the number of refusals of this kind that were suppressed since the last log line.
     /// Returns `None` if this one is to be suppressed too.
     fn count(&self, cause: &Cause) -> Option<u64> {
         let now = Instant::now();
-        let mut said = self.0.lock();
-        match said.get_mut(&discriminant(cause)) {
-            Some(said) if now.duration_since(said.last) < SAY_AGAIN => {
-                said.unsaid += 1;
+        let mut throttles = self.0.lock();
+        match throttles.get_mut(&discriminant(cause)) {
+            Some(throttle) if now.duration_since(throttle.last) < LOG_INTERVAL => {
+                throttle.suppressed += 1;
                 None
             }
-            Some(said) => {
-                said.last = now;
-                Some(std::mem::take(&mut said.unsaid))
+            Some(throttle) => {
+                throttle.last = now;
+                Some(std::mem::take(&mut throttle.suppressed))
             }
             None => {
                 let first = LogThrottle {
                     last: now,
-                    unsaid: 0,
+                    suppressed: 0,
                 };
-                said.insert(discriminant(cause), first);
+                throttles.insert(discriminant(cause), first);
                 Some(0)
             }
         }
@@ -117,13 +117,13 @@ impl Refusals {
 }
 
 /// `420 s ahead of`, or `420 s behind`.
-fn apart(ahead_ms: i128) -> String {
+fn describe_skew(ahead_ms: i128) -> String {
     let seconds = ahead_ms.unsigned_abs() / 1000;
     let side = if ahead_ms < 0 { "behind" } else { "ahead of" };
     format!("{seconds} s {side}")
 }
 
-const SAY_AGAIN: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -132,11 +132,11 @@ mod tests {
 
     #[test]
     fn it_is_said_whose_clock_is_ahead_and_whose_behind() {
-        let said = |ahead_ms| {
+        let throttles = |ahead_ms| {
             let from = Peer::new(PeerRole::Gateway, "g1").unwrap();
             Cause::Clock { from, ahead_ms }.to_string()
         };
-        let (ahead, behind) = (said(420_999), said(-3_600_000));
+        let (ahead, behind) = (throttles(420_999), throttles(-3_600_000));
         assert!(
             ahead.starts_with("the clock of gateway/g1 is 420 s ahead of this machine's"),
             "{ahead}"
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(refusals.count(&Cause::NoProof), None);
         assert_eq!(refusals.count(&Cause::NoProof), None);
         assert_eq!(refusals.count(&Cause::Malformed), Some(0));
-        tokio::time::advance(SAY_AGAIN).await;
+        tokio::time::advance(LOG_INTERVAL).await;
         assert_eq!(refusals.count(&Cause::NoProof), Some(2));
         assert_eq!(refusals.count(&Cause::Malformed), Some(0));
     }

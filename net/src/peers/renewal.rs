@@ -97,19 +97,20 @@ impl PeerIdentity {
     pub fn renew(
         &self,
         peer: &Peer,
-        shown: &str,
+        presented: &str,
         recorded: Option<&str>,
     ) -> Result<String, RenewalError> {
         let proof = self.tls_proof().ok_or(RenewalError::NoRenewer)?;
         let credentials = proof.credentials();
-        let shown = Chain::validate(shown, proof, &credentials)?;
-        if shown.current.peer.as_ref() != Some(peer) {
+        let presented = Chain::validate(presented, proof, &credentials)?;
+        if presented.current.peer.as_ref() != Some(peer) {
             return Err(invalid(format!("the certificate is not that of {peer}")));
         }
         let recorded = recorded.and_then(|it| Chain::validate(it, proof, &credentials).ok());
-        let is_newer =
-            |it: &Chain| it.original == shown.original && it.current.ends > shown.current.ends;
-        let newest = recorded.filter(is_newer).unwrap_or(shown);
+        let is_newer = |it: &Chain| {
+            it.original == presented.original && it.current.ends > presented.current.ends
+        };
+        let newest = recorded.filter(is_newer).unwrap_or(presented);
         let (current, original) = (&newest.current, &newest.original);
         // A renewal across two roots would become invalid when `certs replace finish` drops one of them.
         let renewer = credentials.renewer.as_ref();

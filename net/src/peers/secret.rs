@@ -62,7 +62,10 @@ impl ClusterSecret {
 
     /// Formats the secret as a line of a secret file.
     pub fn line(&self) -> Zeroizing<String> {
-        Zeroizing::new(format!("{CLUSTER_SECRET} {}\n", encoded(&self.0).as_str()))
+        Zeroizing::new(format!(
+            "{CLUSTER_SECRET} {}\n",
+            encode_key(&self.0).as_str()
+        ))
     }
 
     /// Parses the secrets of a file. The first one is used for signing.
@@ -70,8 +73,8 @@ impl ClusterSecret {
     /// # Errors
     /// If the file holds anything else.
     pub fn parse_file(text: &str) -> Result<Vec<Self>, SecretError> {
-        parsed_lines(text, |words| match words {
-            [CLUSTER_SECRET, key] => decoded(key).map(Self).map(Ok),
+        parse_lines(text, |words| match words {
+            [CLUSTER_SECRET, key] => decode_key(key).map(Self).map(Ok),
             [NODE_KEY, _, _] => Some(Err(SecretError::NotForClients)),
             _ => None,
         })
@@ -81,7 +84,10 @@ impl ClusterSecret {
 impl NodeKey {
     /// Formats the key as a line of the secret file of `node`.
     pub fn line(&self, node: &str) -> Zeroizing<String> {
-        Zeroizing::new(format!("{NODE_KEY} {node} {}\n", encoded(&self.0).as_str()))
+        Zeroizing::new(format!(
+            "{NODE_KEY} {node} {}\n",
+            encode_key(&self.0).as_str()
+        ))
     }
 
     /// Parses the keys in the secret file of `node`.
@@ -89,8 +95,8 @@ impl NodeKey {
     /// # Errors
     /// If the file holds anything else.
     pub fn parse_file(text: &str, node: &str) -> Result<Vec<Self>, SecretError> {
-        parsed_lines(text, |words| match words {
-            [NODE_KEY, of, key] if *of == node => decoded(key).map(Self).map(Ok),
+        parse_lines(text, |words| match words {
+            [NODE_KEY, owner, key] if *owner == node => decode_key(key).map(Self).map(Ok),
             [NODE_KEY, _, _] => Some(Err(SecretError::OtherNode)),
             [CLUSTER_SECRET, _] => Some(Err(SecretError::NotForNodes)),
             _ => None,
@@ -123,7 +129,7 @@ impl Secrets {
 }
 
 /// `parse` gives `None` for a line that it does not know.
-fn parsed_lines<T>(
+fn parse_lines<T>(
     text: &str,
     parse: impl Fn(&[&str]) -> Option<Result<T, SecretError>>,
 ) -> Result<Vec<T>, SecretError> {
@@ -148,11 +154,11 @@ fn new_mac(key: &Key) -> Hmac<Sha256> {
     Hmac::new_from_slice(key.as_slice()).expect("HMAC takes keys of every length")
 }
 
-fn encoded(key: &Key) -> Zeroizing<String> {
+fn encode_key(key: &Key) -> Zeroizing<String> {
     Zeroizing::new(hex::encode(key.as_slice()))
 }
 
-fn decoded(text: &str) -> Option<Key> {
+fn decode_key(text: &str) -> Option<Key> {
     let mut key = Zeroizing::new([0; KEY_LEN]);
     hex::decode_to_slice(text, key.as_mut_slice()).ok()?;
     Some(key)
@@ -230,12 +236,12 @@ mod tests {
     fn a_key_is_never_shown() {
         let secret = ClusterSecret::generate();
         let key = secret.node_key("n1");
-        for (shown, line) in [
+        for (presented, line) in [
             (format!("{secret:?}"), secret.line()),
             (format!("{key:?}"), key.line("n1")),
         ] {
             let hex = line.split_whitespace().last().unwrap();
-            assert!(!shown.contains(&hex[..8]), "{shown}");
+            assert!(!presented.contains(&hex[..8]), "{presented}");
         }
     }
 

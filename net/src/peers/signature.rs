@@ -51,11 +51,11 @@ pub(super) fn check(head: &Parts, keys: &[NodeKey], node: &str) -> Result<Stamp,
     };
     let value = value.to_str().ok().and_then(|it| it.strip_prefix(SCHEME));
     let (stamp, signature) = parse(value.ok_or(Cause::NoProof)?).ok_or(Cause::Malformed)?;
-    let is_good = |key| {
+    let verifies = |key| {
         let mac = mac(head, key, node, &stamp);
         mac.verify_slice(&signature).is_ok()
     };
-    if keys.iter().any(is_good) {
+    if keys.iter().any(verifies) {
         Ok(stamp)
     } else {
         Err(Cause::Signature(stamp.from))

@@ -51,14 +51,14 @@ pub(super) struct TlsProof {
 pub(crate) struct ClientCertificates {
     chain: Vec<CertificateDer<'static>>,
     /// The cached result of validation, with the generation of the credentials that it used.
-    proven: Mutex<Option<(u64, Peer, PeerCertificate)>>,
+    validated: Mutex<Option<(u64, Peer, PeerCertificate)>>,
 }
 
 impl ClientCertificates {
     pub(crate) fn new(chain: &[CertificateDer<'static>]) -> Self {
         Self {
             chain: chain.to_vec(),
-            proven: Mutex::new(None),
+            validated: Mutex::new(None),
         }
     }
 }
@@ -111,28 +111,28 @@ impl TlsProof {
             .expect("ring speaks TLS 1.2 and 1.3")
             .with_client_cert_verifier(Arc::new(AnyClient))
             .with_cert_resolver(resolver);
-        Tls::of_config(config)
+        Tls::from_config(config)
     }
 
     pub(super) fn admit(&self, head: &Parts) -> Result<Peer, Cause> {
-        let shown = head.extensions.get::<Arc<ClientCertificates>>();
-        let shown = shown.ok_or(Cause::NoProof)?;
+        let presented = head.extensions.get::<Arc<ClientCertificates>>();
+        let presented = presented.ok_or(Cause::NoProof)?;
         // Read the generation before the credentials. If they change in between, the only cost is
         // another validation.
         let generation = self.generation();
-        let mut proven = shown.proven.lock();
-        if let Some((of, peer, certificate)) = &*proven
-            && *of == generation
+        let mut validated = presented.validated.lock();
+        if let Some((cached_generation, peer, certificate)) = &*validated
+            && *cached_generation == generation
             && certificate.ends > UnixTime::now().as_secs() as i64
         {
             return Ok(peer.clone());
         }
-        let (certificate, intermediates) = shown.chain.split_first().ok_or(Cause::NoProof)?;
+        let (certificate, intermediates) = presented.chain.split_first().ok_or(Cause::NoProof)?;
         let usage = KeyUsage::client_auth();
         let credentials = self.credentials();
         let (peer, certificate) =
-            credentials.judge(certificate, intermediates, usage, &self.provider)?;
-        *proven = Some((generation, peer.clone(), certificate));
+            credentials.validate_current(certificate, intermediates, usage, &self.provider)?;
+        *validated = Some((generation, peer.clone(), certificate));
         Ok(peer)
     }
 
@@ -144,7 +144,7 @@ impl TlsProof {
         expiry: Expiry,
     ) -> Result<Wire, TlsError> {
         let name = server_name(host)?;
-        let meant = ExpectedServer {
+        let expected = ExpectedServer {
             proof: Arc::clone(self),
             expiry,
             node: node.map(|node| Peer {
@@ -156,7 +156,7 @@ impl TlsProof {
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(meant))
+            .with_custom_certificate_verifier(Arc::new(expected))
             .with_client_cert_resolver(resolver);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         // A resumed session would skip validation, and connections are reused anyway.
@@ -260,7 +260,7 @@ impl ServerCertVerifier for ExpectedServer {
             None => KeyUsage::client_auth(),
         };
         let credentials = self.proof.credentials();
-        let judged = credentials
+        let result = credentials
             .validate(
                 certificate,
                 intermediates,
@@ -270,13 +270,13 @@ impl ServerCertVerifier for ExpectedServer {
             )
             .and_then(|(peer, _)| match &self.node {
                 Some(node) if *node != peer => Err(Cause::OtherNode {
-                    meant: node.clone(),
+                    expected: node.clone(),
                     found: peer,
                 }),
                 None if peer.role == PeerRole::Node => Err(Cause::Role(peer)),
                 _ => Ok(ServerCertVerified::assertion()),
             });
-        judged.map_err(|cause| CertificateError::Other(OtherError(Arc::new(Reason(cause)))).into())
+        result.map_err(|cause| CertificateError::Other(OtherError(Arc::new(Reason(cause)))).into())
     }
 
     verify_handshake_signatures!();

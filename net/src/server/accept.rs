@@ -22,7 +22,9 @@ use super::dates::Dates;
 use super::freezes;
 use super::limits::counts::{Connections, Requests};
 use super::limits::reserve::Reserve;
-use super::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_UNPLACED, OPEN_AND_CLOSING};
+use super::limits::{
+    ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_REFUSED_CONNECTIONS, SOCKETS_PER_SLOT,
+};
 use super::service::HttpService;
 use super::transport::Transport;
 
@@ -65,14 +67,14 @@ pub async fn serve<S: HttpService>(
     let stop_deadline = limits.stop_deadline;
     // This limits sockets, not connection slots: evicted and refused connections still have a
     // socket.
-    let sockets = limits.max_connections * OPEN_AND_CLOSING + MAX_UNPLACED;
+    let sockets = limits.max_connections * SOCKETS_PER_SLOT + MAX_REFUSED_CONNECTIONS;
     let sockets = Arc::new(Semaphore::new(sockets));
     let shared = Arc::new(Shared {
         connections: Connections::new(limits.max_connections),
         requests: Requests::new(limits.max_requests),
         writes: Requests::new(limits.max_writes),
         reserve: Reserve::new(&limits),
-        unplaced: Arc::new(Semaphore::new(MAX_UNPLACED)),
+        refusal_permits: Arc::new(Semaphore::new(MAX_REFUSED_CONNECTIONS)),
         kept_buffers: Arc::new(Semaphore::new(limits.max_kept_buffers)),
         streams: Arc::new(Semaphore::new(limits.max_streams())),
         dates: Dates::new(),

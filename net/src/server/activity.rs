@@ -16,18 +16,18 @@ use tokio::time::Instant;
 use super::abort::AbortReason;
 use super::body::backlog::Backlog;
 use super::body::splice::Pipes;
-use super::limits::transfer_rate::{Judgement, Pace};
+use super::limits::transfer_rate::{RateCheck, RateMeter};
 use super::limits::{Limits, MAX_UNPARSED_HEAD_BYTES};
 
 /// The result of a connection's timeout check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum TimeoutCheck {
     /// The connection may continue.
-    GoOn,
+    Continue,
     /// The connection has been idle for too long. Notify the client and close.
     Idle,
     /// The client is too slow. Close the connection.
-    Stuck(AbortReason),
+    TooSlow(AbortReason),
 }
 
 /// The activity of a connection. Times are milliseconds since it began, plus one. 0 means unset.
@@ -40,7 +40,7 @@ pub(crate) struct Activity {
     idle_since: AtomicU64,
     /// Whether an HTTP/1.1 response is waiting for the client to read. Its request ends earlier,
     /// when hyper has taken the last bytes.
-    is_answer_waiting: AtomicBool,
+    is_response_blocked: AtomicBool,
     /// When the first byte of the next request's head arrived.
     head_since: AtomicU64,
     head_bytes: AtomicU64,
@@ -48,7 +48,7 @@ pub(crate) struct Activity {
     /// process was frozen, as in a paused container.
     pub(super) input_arrived: Mutex<Option<Instant>>,
     /// The rate at which the client reads responses.
-    taking: Mutex<Pace>,
+    read_rate: Mutex<RateMeter>,
     /// Whether the connection uses HTTP/2, in whose byte stream heads and bodies can't be
     /// distinguished.
     is_h2: AtomicBool,
@@ -68,11 +68,11 @@ impl Activity {
             began: Instant::now(),
             requests_in_flight: AtomicUsize::new(0),
             idle_since: AtomicU64::new(1),
-            is_answer_waiting: AtomicBool::new(false),
+            is_response_blocked: AtomicBool::new(false),
             head_since: AtomicU64::new(0),
             head_bytes: AtomicU64::new(0),
             input_arrived: Mutex::new(None),
-            taking: Mutex::new(Pace::default()),
+            read_rate: Mutex::new(RateMeter::default()),
             is_h2: AtomicBool::new(false),
             unread_input: AtomicBool::new(false),
             close_reason: OnceLock::new(),
@@ -85,7 +85,7 @@ impl Activity {
 
     /// Returns how long the connection has been idle, or `None` during a request or response.
     pub(super) fn idle_for(&self) -> Option<Duration> {
-        if self.has_requests() || self.is_answer_waiting.load(Ordering::Relaxed) {
+        if self.has_requests() || self.is_response_blocked.load(Ordering::Relaxed) {
             return None;
         }
         let since = Duration::from_millis(self.idle_since.load(Ordering::Relaxed));
@@ -97,7 +97,7 @@ impl Activity {
     }
 
     /// Notes why the server closes the connection, for the requests that this cuts off.
-    pub(super) fn closes_for(&self, reason: AbortReason) {
+    pub(super) fn set_close_reason(&self, reason: AbortReason) {
         self.close_reason.get_or_init(|| reason);
     }
 
@@ -147,21 +147,21 @@ impl Activity {
     }
 
     pub(super) fn write_blocked(&self) {
-        self.is_answer_waiting
+        self.is_response_blocked
             .store(!self.is_h2(), Ordering::Relaxed);
-        self.taking.lock().waiting(Instant::now());
+        self.read_rate.lock().begin_wait(Instant::now());
     }
 
     pub(super) fn wrote(&self, bytes: u64) {
-        if self.is_answer_waiting.swap(false, Ordering::Relaxed) {
+        if self.is_response_blocked.swap(false, Ordering::Relaxed) {
             self.idle_since.store(self.now(), Ordering::Relaxed);
         }
-        let waited = self.taking.lock().moved(Instant::now(), bytes);
+        let waited = self.read_rate.lock().record_progress(Instant::now(), bytes);
         self.backlog.wrote(bytes, waited);
     }
 
     /// Records that a request was answered while more of its body may still arrive.
-    pub(super) fn leaves_input_unread(&self) {
+    pub(super) fn set_unread_input(&self) {
         self.unread_input.store(true, Ordering::Relaxed);
     }
 
@@ -169,22 +169,22 @@ impl Activity {
         self.unread_input.load(Ordering::Relaxed)
     }
 
-    pub(super) fn verdict(&self, limits: &Limits) -> Verdict {
-        let slowest = limits.slowest_taker();
-        if self.taking.lock().judge(Instant::now(), slowest) == Some(Judgement::TooSlow) {
-            return Verdict::Stuck(AbortReason::SlowDownload);
+    pub(super) fn check_timeouts(&self, limits: &Limits) -> TimeoutCheck {
+        let minimum = limits.minimum_read_rate();
+        if self.read_rate.lock().check_rate(Instant::now(), minimum) == Some(RateCheck::TooSlow) {
+            return TimeoutCheck::TooSlow(AbortReason::SlowDownload);
         }
         let Some(idle) = self.idle_for() else {
-            return Verdict::GoOn;
+            return TimeoutCheck::Continue;
         };
         // The timeout of a pipelined head starts at the end of the previous response.
         if self.head_age().min(idle) >= limits.head_timeout {
-            return Verdict::Stuck(AbortReason::SlowHead);
+            return TimeoutCheck::TooSlow(AbortReason::SlowHead);
         }
         if idle >= limits.idle_timeout {
-            return Verdict::Idle;
+            return TimeoutCheck::Idle;
         }
-        Verdict::GoOn
+        TimeoutCheck::Continue
     }
 
     /// How long ago an incomplete head began; zero if there is none.
@@ -227,11 +227,11 @@ mod tests {
         activity.write_blocked();
         activity.received(b"GET / HT");
         advance(2 * limits.head_timeout).await;
-        assert_eq!(activity.verdict(&limits), Verdict::GoOn);
+        assert_eq!(activity.check_timeouts(&limits), TimeoutCheck::Continue);
         activity.wrote(1 << 20);
         advance(limits.head_timeout / 2).await;
-        assert_eq!(activity.verdict(&limits), Verdict::GoOn);
+        assert_eq!(activity.check_timeouts(&limits), TimeoutCheck::Continue);
         advance(limits.head_timeout).await;
-        assert_matches!(activity.verdict(&limits), Verdict::Stuck(_));
+        assert_matches!(activity.check_timeouts(&limits), TimeoutCheck::TooSlow(_));
     }
 }

@@ -30,12 +30,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Level, debug, error, info};
 
 use super::abort::AbortReason;
-use super::activity::{Activity, Verdict};
+use super::activity::{Activity, TimeoutCheck};
 use super::body::request::{BodyState, RequestBody};
 use super::body::response::ResponseBody;
 use super::body::splice::Splicer;
 use super::dates::Dates;
-use super::exchange::{Exchange, Place};
+use super::exchange::{Exchange, RequestSlots};
 use super::freezes::ArrivedAt;
 use super::head;
 use super::limits::counts::{ClientKey, ConnectionSlot, Connections, RequestSlot, Requests};
@@ -43,7 +43,7 @@ use super::limits::reserve::{Admission, Reserve};
 use super::limits::{
     DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BUFFERS, H2_MAX_LOCAL_RESETS,
     H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BUFFERS, Limits,
-    MAX_HEAD_BYTES, MAX_PARSED_HEADERS, SHORT_BODY_BYTES, STOP_GRACE, UNPLACED_TIMEOUT,
+    MAX_HEAD_BYTES, MAX_PARSED_HEADERS, REFUSAL_TIMEOUT, SHORT_BODY_BYTES, STOP_GRACE,
 };
 use super::service::{AcceptedAt, HttpService, Refusal, RequestId};
 use super::socket::Socket;
@@ -62,7 +62,7 @@ pub(super) struct Shared<S> {
     pub(super) writes: Arc<Requests>,
     pub(super) reserve: Reserve,
     /// Limits the connections that got no slot and are being refused.
-    pub(super) unplaced: Arc<Semaphore>,
+    pub(super) refusal_permits: Arc<Semaphore>,
     pub(super) kept_buffers: Arc<Semaphore>,
     pub(super) streams: Arc<Semaphore>,
     pub(super) dates: Dates,
@@ -93,13 +93,13 @@ impl<S: HttpService> Shared<S> {
                 .is_ok_and(|permit| activity.kept_buffer.set(permit).is_ok())
     }
 
-    fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<Place, AbortReason> {
+    fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<RequestSlots, AbortReason> {
         let (_slots, admission) = match self.take_slots(head, client) {
             Ok(slots) => (Some(slots), S::RESERVES.then(Admission::default)),
             Err(reason) if S::RESERVES => (None, Some(self.reserve.admit(reason).ok_or(reason)?)),
             Err(reason) => return Err(reason),
         };
-        Ok(Place { _slots, admission })
+        Ok(RequestSlots { _slots, admission })
     }
 
     fn take_slots(
@@ -107,14 +107,14 @@ impl<S: HttpService> Shared<S> {
         head: &Parts,
         client: Option<ClientKey>,
     ) -> Result<(RequestSlot, Option<RequestSlot>), AbortReason> {
-        let request = self.requests.enter(client);
+        let request = self.requests.acquire(client);
         let request = request.ok_or(AbortReason::TooManyRequests)?;
         let write = match head.method {
             Method::GET | Method::HEAD => None,
             _ if self.service.queues_write(head) => None,
             _ => Some(
                 self.writes
-                    .enter(client)
+                    .acquire(client)
                     .ok_or(AbortReason::TooManyWrites)?,
             ),
         };
@@ -123,8 +123,8 @@ impl<S: HttpService> Shared<S> {
 
     /// Reports that the server closes a connection. Requests in flight report this themselves. If
     /// there are none, the close has cut off an incomplete request or the end of a response.
-    fn closes(&self, activity: &Activity, peer: SocketAddr, reason: AbortReason) {
-        activity.closes_for(reason);
+    fn report_close(&self, activity: &Activity, peer: SocketAddr, reason: AbortReason) {
+        activity.set_close_reason(reason);
         if activity.has_requests() {
             return;
         }
@@ -167,23 +167,25 @@ async fn serve<S: HttpService>(
     let transport = &shared.transport;
     let deadline = Instant::now() + shared.limits.handshake_timeout;
     // The connection counts as the proxy's until its PROXY header has named the client.
-    let announced = transport.announced(&mut socket, peer);
-    let Some(announced) = in_time(announced, deadline, peer, shared).await else {
+    let announced = transport.read_proxy_header(&mut socket, peer);
+    let Some(announced) = with_deadline(announced, deadline, peer, shared).await else {
         return;
     };
     let client = announced.address;
-    let place = shared.connections.enter(transport.sharer(client), activity);
-    let Some(place) = place else {
-        return turn_away(socket, announced, shared, activity).await;
+    let slot = shared
+        .connections
+        .acquire(transport.client_key(client), activity);
+    let Some(slot) = slot else {
+        return refuse_connection(socket, announced, shared, activity).await;
     };
     let serving = async {
-        let secured = transport.secured(socket, announced, activity, &shared.limits);
-        let (wire, peer) = in_time(secured, deadline, client, shared).await?;
-        drive(wire, peer, shared, activity, Some(&place)).await;
+        let secured = transport.handshake(socket, announced, activity, &shared.limits);
+        let (wire, peer) = with_deadline(secured, deadline, client, shared).await?;
+        drive(wire, peer, shared, activity, Some(&slot)).await;
         Some(())
     };
-    let given_up = async {
-        place.taken().await;
+    let evicted_while_idle = async {
+        slot.wait_for_eviction().await;
         // Let requests in flight finish. Most evicted connections have none.
         if activity.idle_for().is_none() {
             std::future::pending::<()>().await;
@@ -191,36 +193,36 @@ async fn serve<S: HttpService>(
     };
     tokio::select! {
         _done = serving => {}
-        () = given_up => debug!(peer = %client, "closed an idle connection to accept a new one"),
+        () = evicted_while_idle => debug!(peer = %client, "closed an idle connection to accept a new one"),
     }
 }
 
 /// Sends a "slow down" response on a connection that got no slot, within a short timeout.
-async fn turn_away<S: HttpService>(
+async fn refuse_connection<S: HttpService>(
     socket: Socket,
     client: Peer,
     shared: &Arc<Shared<S>>,
     activity: &Arc<Activity>,
 ) {
-    let Ok(_turn) = shared.unplaced.try_acquire() else {
-        shared.closes(activity, client.address, AbortReason::TooManyConnections);
+    let Ok(_permit) = shared.refusal_permits.try_acquire() else {
+        shared.report_close(activity, client.address, AbortReason::TooManyConnections);
         return;
     };
-    let telling = async {
+    let refusing = async {
         let secured = shared
             .transport
-            .secured(socket, client, activity, &shared.limits)
+            .handshake(socket, client, activity, &shared.limits)
             .await;
         if let Ok((wire, peer)) = secured {
             drive(wire, peer, shared, activity, None).await;
         }
     };
-    let _too_slow = timeout(UNPLACED_TIMEOUT, telling).await;
+    let _too_slow = timeout(REFUSAL_TIMEOUT, refusing).await;
 }
 
 /// Runs a step that precedes HTTP (PROXY header or TLS handshake). Returns `None` if it fails,
 /// times out, or the server stops.
-async fn in_time<T, S: HttpService>(
+async fn with_deadline<T, S: HttpService>(
     work: impl Future<Output = Result<T, TransportError>>,
     deadline: Instant,
     peer: SocketAddr,
@@ -251,17 +253,17 @@ async fn drive<S: HttpService>(
     peer: Peer,
     shared: &Arc<Shared<S>>,
     activity: &Arc<Activity>,
-    place: Option<&ConnectionSlot>,
+    slot: Option<&ConnectionSlot>,
 ) {
-    let has_place = place.is_some();
-    let taken = async {
-        match place {
-            Some(place) => place.taken().await,
+    let has_slot = slot.is_some();
+    let evicted = async {
+        match slot {
+            Some(slot) => slot.wait_for_eviction().await,
             None => std::future::pending().await,
         }
     };
-    let mut taken = pin!(taken);
-    let (certificates, socket) = (wire.shown_certificates(), wire.socket().clone());
+    let mut evicted = pin!(evicted);
+    let (certificates, socket) = (wire.client_certificates(), wire.socket().clone());
     // HTTP/2 has no `Connection: close`.
     let go_away = Notify::new();
     let is_first = AtomicBool::new(true);
@@ -307,10 +309,10 @@ async fn drive<S: HttpService>(
         let request = Request::from_parts(head, body);
         async move {
             let span = exchange.span().clone();
-            let answer = answer(request, client, has_place, &shared, &activity, exchange)
+            let response = handle_request(request, client, has_slot, &shared, &activity, exchange)
                 .instrument(span)
                 .await;
-            Ok::<_, !>(answer)
+            Ok::<_, !>(response)
         }
     });
     let builder = builder(&shared.limits, &shared.streams);
@@ -334,11 +336,11 @@ async fn drive<S: HttpService>(
                 if let Err(error) = result {
                     debug!(peer = %peer.address, error = %error, "the connection failed");
                     if is_bad_head(&*error, activity) {
-                        shared.closes(activity, peer.address, AbortReason::BadHead);
+                        shared.report_close(activity, peer.address, AbortReason::BadHead);
                     }
                 } else if activity.is_h2() || socket.has_waiting_input() {
                     // An HTTP/2 client sends window updates while it reads the end of a response.
-                    activity.leaves_input_unread();
+                    activity.set_unread_input();
                 }
                 return;
             }
@@ -350,7 +352,7 @@ async fn drive<S: HttpService>(
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = taken.as_mut(), if !stopping => {
+            () = evicted.as_mut(), if !stopping => {
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
@@ -359,16 +361,16 @@ async fn drive<S: HttpService>(
                 connection.as_mut().graceful_shutdown();
             }
             () = abort.cancelled() => {
-                return shared.closes(activity, peer.address, AbortReason::Shutdown);
+                return shared.report_close(activity, peer.address, AbortReason::Shutdown);
             }
-            _ = tick.tick() => match activity.verdict(&shared.limits) {
-                Verdict::GoOn => {}
-                Verdict::Idle if !stopping => {
+            _ = tick.tick() => match activity.check_timeouts(&shared.limits) {
+                TimeoutCheck::Continue => {}
+                TimeoutCheck::Idle if !stopping => {
                     stopping = true;
                     connection.as_mut().graceful_shutdown();
                 }
-                Verdict::Idle => return,
-                Verdict::Stuck(reason) => return shared.closes(activity, peer.address, reason),
+                TimeoutCheck::Idle => return,
+                TimeoutCheck::TooSlow(reason) => return shared.report_close(activity, peer.address, reason),
             },
         }
     }
@@ -384,10 +386,10 @@ fn is_bad_head(error: &(dyn std::error::Error + 'static), activity: &Activity) -
     is_malformed || (activity.head_too_large() && !activity.has_unread_input())
 }
 
-async fn answer<S: HttpService>(
+async fn handle_request<S: HttpService>(
     request: Request<Incoming>,
     client: Peer,
-    has_place: bool,
+    has_slot: bool,
     shared: &Arc<Shared<S>>,
     activity: &Arc<Activity>,
     mut exchange: Exchange,
@@ -401,25 +403,25 @@ async fn answer<S: HttpService>(
     let never_continued = expects_continue && incoming.is_end_stream();
     let body_len = incoming.size_hint().upper();
     let (body, state) = RequestBody::new(incoming, &shared.limits);
-    exchange.has_body(Arc::clone(&state));
-    let place = match has_place {
-        true => shared.admit(&head, shared.transport.sharer(client.address)),
+    exchange.set_body(Arc::clone(&state));
+    let slot = match has_slot {
+        true => shared.admit(&head, shared.transport.client_key(client.address)),
         false => Err(AbortReason::TooManyConnections),
     };
     let checked = head::check(&mut head)
         .map_err(|refusal| (refusal, AbortReason::BadHead))
-        .and(place.map_err(|reason| (Refusal::TooMany, reason)));
+        .and(slot.map_err(|reason| (Refusal::TooMany, reason)));
     let mut response = match checked {
         Err((refusal, reason)) => {
             exchange.aborted(reason);
             drop(body);
             shared.service.refuse(refusal, id)
         }
-        Ok(place) => {
-            if let Some(admission) = &place.admission {
+        Ok(slot) => {
+            if let Some(admission) = &slot.admission {
                 head.extensions.insert(admission.clone());
             }
-            exchange.has_place(place);
+            exchange.set_slots(slot);
             head.extensions.insert(id);
             head.extensions.insert(client.address);
             head.extensions.insert(client.scheme);
@@ -441,18 +443,18 @@ async fn answer<S: HttpService>(
     if version < Version::HTTP_2
         && (unread
             || never_continued
-            || !has_place
+            || !has_slot
             || shared.is_draining()
             || !shared.may_keep_buffer(activity, body_len))
     {
         if unread {
-            activity.leaves_input_unread();
+            activity.set_unread_input();
         }
         response
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    exchange.answered(&response);
+    exchange.set_response(&response);
     if S::SPELLS_AS_AWS && version < Version::HTTP_2 {
         spell_as_aws(&mut response);
     }
@@ -490,7 +492,7 @@ async fn finish_body(state: &BodyState, expects_continue: bool) -> bool {
     let Some(mut rest) = state.take_leftover() else {
         return false;
     };
-    if expects_continue && !state.touched() {
+    if expects_continue && !state.was_polled() {
         return false;
     }
     let drain = async {

@@ -23,7 +23,7 @@ struct Formatted {
 
 impl Dates {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Formatted::of(0)))
+        Self(Mutex::new(Formatted::new(0)))
     }
 
     /// Returns the `Date` for a response that is sent at `now`.
@@ -31,14 +31,14 @@ impl Dates {
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut latest = self.0.lock();
         if latest.second != second {
-            *latest = Formatted::of(second);
+            *latest = Formatted::new(second);
         }
         latest.date.clone()
     }
 }
 
 impl Formatted {
-    fn of(second: u64) -> Self {
+    fn new(second: u64) -> Self {
         let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second));
         let date = HeaderValue::try_from(date).expect("a date is ASCII");
         Self { second, date }

@@ -33,15 +33,15 @@ pub(super) struct Exchange {
     span: Span,
     level: Level,
     /// The request's slots. `None` for a refused request.
-    place: Option<Place>,
+    slots: Option<RequestSlots>,
     abort_reason: Option<AbortReason>,
-    answer: ResponseProgress,
+    response_progress: ResponseProgress,
     observer: Option<Observer>,
 }
 
 /// The slots that a request holds until its response has been sent.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct RequestSlots {
     /// Among all requests, and among the writes if it is one. `None` for a request that was
     /// admitted beyond the limits, from the reserve.
     pub(super) _slots: Option<(RequestSlot, Option<RequestSlot>)>,
@@ -58,7 +58,7 @@ struct ResponseProgress {
     sent_bytes: u64,
     /// Whether the body has given its last frame.
     ended: bool,
-    broke_off: bool,
+    body_failed: bool,
 }
 
 impl Exchange {
@@ -107,9 +107,9 @@ impl Exchange {
             body: None,
             span,
             level,
-            place: None,
+            slots: None,
             abort_reason: None,
-            answer: ResponseProgress::default(),
+            response_progress: ResponseProgress::default(),
             observer: Some(observer),
         }
     }
@@ -126,16 +126,16 @@ impl Exchange {
         &self.activity.backlog
     }
 
-    pub(super) fn has_place(&mut self, place: Place) {
-        self.place = Some(place);
+    pub(super) fn set_slots(&mut self, slots: RequestSlots) {
+        self.slots = Some(slots);
     }
 
-    pub(super) fn has_body(&mut self, body: Arc<BodyState>) {
+    pub(super) fn set_body(&mut self, body: Arc<BodyState>) {
         self.body = Some(body);
     }
 
-    pub(super) fn answered(&mut self, response: &Response<impl Body>) {
-        self.answer.status = Some(response.status());
+    pub(super) fn set_response(&mut self, response: &Response<impl Body>) {
+        self.response_progress.status = Some(response.status());
         let announced = || {
             response
                 .headers()
@@ -145,7 +145,8 @@ impl Exchange {
                 .parse()
                 .ok()
         };
-        self.answer.expected_bytes = response.body().size_hint().exact().or_else(announced);
+        self.response_progress.expected_bytes =
+            response.body().size_hint().exact().or_else(announced);
         if let Some(reason) = response.extensions().get::<AbortReason>() {
             self.aborted(*reason);
         }
@@ -155,15 +156,15 @@ impl Exchange {
     }
 
     pub(super) fn sent(&mut self, bytes: u64) {
-        self.answer.sent_bytes += bytes;
+        self.response_progress.sent_bytes += bytes;
     }
 
     pub(super) fn body_ended(&mut self) {
-        self.answer.ended = true;
+        self.response_progress.ended = true;
     }
 
-    pub(super) fn broke_off(&mut self) {
-        self.answer.broke_off = true;
+    pub(super) fn body_failed(&mut self) {
+        self.response_progress.body_failed = true;
         self.aborted(AbortReason::ServerError);
     }
 
@@ -173,9 +174,9 @@ impl Exchange {
     }
 
     fn final_abort_reason(&self, is_complete: bool) -> Option<AbortReason> {
-        let of_body = self.body.as_ref().and_then(|body| body.abort_reason());
+        let body_reason = self.body.as_ref().and_then(|body| body.abort_reason());
         let unfinished = (!is_complete).then_some(AbortReason::ClientClosed);
-        match self.abort_reason.or(of_body).or(unfinished)? {
+        match self.abort_reason.or(body_reason).or(unfinished)? {
             // To a request, a close by the server looks like a close by the client.
             closed @ AbortReason::ClientClosed => self.activity.close_reason().or(Some(closed)),
             reason => Some(reason),
@@ -194,9 +195,9 @@ impl Exchange {
             expected_bytes,
             sent_bytes,
             ended,
-            broke_off,
+            body_failed,
             ..
-        } = self.answer;
+        } = self.response_progress;
         let all_sent = expected_bytes.map_or(ended, |expected| sent_bytes >= expected);
         // hyper does not poll the body of these responses.
         let has_no_body = self.method == Method::HEAD
@@ -206,7 +207,7 @@ impl Exchange {
             status,
             received_bytes: self.body.as_ref().map_or(0, |body| body.received_bytes()),
             sent_bytes,
-            complete: !broke_off && (all_sent || has_no_body),
+            complete: !body_failed && (all_sent || has_no_body),
             elapsed: self.began.elapsed(),
         }
     }
@@ -215,8 +216,11 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.activity.request_ended();
-        self.place = None;
-        let outcome = self.answer.status.map(|status| self.outcome(status));
+        self.slots = None;
+        let outcome = self
+            .response_progress
+            .status
+            .map(|status| self.outcome(status));
         let reason = self.final_abort_reason(outcome.as_ref().is_some_and(|it| it.complete));
         if let Some(reason) = reason {
             self.span.record("reason", reason.as_str());

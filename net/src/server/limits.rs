@@ -48,12 +48,12 @@ pub struct Limits {
     /// How long a client may stall while reading a response.
     pub write_timeout: Duration,
     /// The window of waiting time over which a client must read a response at an average of
-    /// [`MIN_ANSWER_BYTES_PER_SEC`].
+    /// [`MIN_RESPONSE_BYTES_PER_SEC`].
     pub write_rate_window: Duration,
     /// How long a shutdown waits for requests in flight.
     pub stop_deadline: Duration,
     /// Reports whether uploads are waiting for memory. If so, an upload is aborted unless it
-    /// averages [`PRESSED_BYTES_PER_SEC`] over [`PRESSED_WINDOW`].
+    /// averages [`PRESSURE_BYTES_PER_SEC`] over [`PRESSURE_WINDOW`].
     pub pressure: Pressure,
     /// While set, a connection closes after its next response, so that a load balancer can move its client.
     pub is_draining: Arc<AtomicBool>,
@@ -69,19 +69,19 @@ impl Limits {
             0 => BASE_MEMORY_MIB,
             known => (known >> 20).clamp(1, MAX_MEMORY_MIB),
         };
-        let grown = |limit: usize| (limit as u64 * memory_mib / BASE_MEMORY_MIB) as usize;
+        let scaled = |limit: usize| (limit as u64 * memory_mib / BASE_MEMORY_MIB) as usize;
         let base = Self::default();
-        let max_connections = grown(base.max_connections)
-            .min(files / 3 / OPEN_AND_CLOSING)
+        let max_connections = scaled(base.max_connections)
+            .min(files / 3 / SOCKETS_PER_SLOT)
             .max(16);
-        let buffer_bytes = grown(READ_BUFFER_BYTES).clamp(MIN_BUFFER_BYTES, READ_BUFFER_BYTES);
+        let buffer_bytes = scaled(READ_BUFFER_BYTES).clamp(MIN_BUFFER_BYTES, READ_BUFFER_BYTES);
         Self {
             max_connections,
             buffer_bytes,
-            max_kept_buffers: grown(base.max_kept_buffers * READ_BUFFER_BYTES) / buffer_bytes,
-            max_requests: grown(base.max_requests).min(max_connections),
-            max_writes: grown(base.max_writes)
-                .min(files / 2 / FILES_OF_A_WRITE)
+            max_kept_buffers: scaled(base.max_kept_buffers * READ_BUFFER_BYTES) / buffer_bytes,
+            max_requests: scaled(base.max_requests).min(max_connections),
+            max_writes: scaled(base.max_writes)
+                .min(files / 2 / FILES_PER_WRITE)
                 .max(16),
             ..base
         }
@@ -94,11 +94,11 @@ impl Limits {
     }
 
     /// Returns the minimum rate at which a client must read a response.
-    pub(super) fn slowest_taker(&self) -> MinimumRate {
+    pub(super) fn minimum_read_rate(&self) -> MinimumRate {
         MinimumRate {
             idle_timeout: self.write_timeout,
             window: self.write_rate_window,
-            bytes_per_sec: MIN_ANSWER_BYTES_PER_SEC,
+            bytes_per_sec: MIN_RESPONSE_BYTES_PER_SEC,
         }
     }
 }
@@ -135,27 +135,27 @@ const MAX_MEMORY_MIB: u64 = 32 << 10;
 pub(super) const MIN_BODY_BYTES_PER_SEC: u64 = 1 << 10;
 /// Minimum upload rate while other requests wait for memory: 500 kbit/s, which a phone achieves.
 /// Its window is shorter than the wait for memory (10 s), so that the waiting requests succeed.
-pub(super) const PRESSED_BYTES_PER_SEC: u64 = 64 << 10;
-pub(super) const PRESSED_WINDOW: Duration = Duration::from_secs(2);
+pub(super) const PRESSURE_BYTES_PER_SEC: u64 = 64 << 10;
+pub(super) const PRESSURE_WINDOW: Duration = Duration::from_secs(2);
 /// Interval between rate checks of a stalled client, because memory pressure may begin in the
 /// meantime.
-pub(super) const JUDGED_EVERY: Duration = Duration::from_millis(500);
+pub(super) const RATE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sockets per connection slot. The surplus is for connections that were evicted or are closing.
-pub(super) const OPEN_AND_CLOSING: usize = 2;
+pub(super) const SOCKETS_PER_SLOT: usize = 2;
 /// Maximum number of connections without a slot that are being told to slow down. Further ones are
 /// closed without a response.
-pub(super) const MAX_UNPLACED: usize = 64;
+pub(super) const MAX_REFUSED_CONNECTIONS: usize = 64;
 /// Timeout for refusing such a connection: handshake, head and response.
-pub(super) const UNPLACED_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A PUT at 4+2 has six fragments open, and a folder of each while it is made durable.
-const FILES_OF_A_WRITE: usize = 12;
+const FILES_PER_WRITE: usize = 12;
 
 /// Minimum download rate. A slower response would hold its memory for hours.
-pub(super) const MIN_ANSWER_BYTES_PER_SEC: u64 = 1 << 10;
+pub(super) const MIN_RESPONSE_BYTES_PER_SEC: u64 = 1 << 10;
 /// Maximum unsent bytes of a response in the kernel. Without this limit the kernel would buffer 4
 /// MiB for each client that does not read. The socket becomes writable when half of them are sent,
-/// and at [`MIN_ANSWER_BYTES_PER_SEC`] that must happen within the window of 60 s.
+/// and at [`MIN_RESPONSE_BYTES_PER_SEC`] that must happen within the window of 60 s.
 pub(super) const UNSENT_BYTES: u32 = 120 << 10;
 
 /// Maximum number of header lines in a request. The largest real request has about 40.
@@ -190,7 +190,7 @@ pub(super) const H2_STREAM_WINDOW_BUFFERS: u32 = 2;
 pub(super) const H2_CONNECTION_WINDOW_BUFFERS: u32 = 8;
 /// HTTP/2: the unsent response bytes that a stream may buffer, which is one block.
 pub(super) const H2_SEND_BUFFER_BYTES: usize = 128 << 10;
-/// HTTP/2: the size of the pieces of a response. A client that reads [`MIN_ANSWER_BYTES_PER_SEC`]
+/// HTTP/2: the size of the pieces of a response. A client that reads [`MIN_RESPONSE_BYTES_PER_SEC`]
 /// takes one every 32 s, well within the timeout of 60 s.
 pub(super) const H2_PIECE_BYTES: usize = 32 << 10;
 /// HTTP/2: limits on streams that a client resets before we accept them (rapid reset), and on
@@ -223,6 +223,6 @@ pub(super) const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 const _: () = assert!(MAX_HEAD_LINE_BYTES < MAX_HEAD_BYTES);
 const _: () = assert!(MAX_HEAD_BYTES + MAX_COOKIE_BYTES < MAX_UNPARSED_HEAD_BYTES as usize);
 const _: () = assert!((MAX_UNPARSED_HEAD_BYTES as usize) < MIN_BUFFER_BYTES);
-const _: () = assert!(UNSENT_BYTES as u64 / 2 <= 60 * MIN_ANSWER_BYTES_PER_SEC);
-const _: () = assert!(H2_PIECE_BYTES as u64 <= 32 * MIN_ANSWER_BYTES_PER_SEC);
+const _: () = assert!(UNSENT_BYTES as u64 / 2 <= 60 * MIN_RESPONSE_BYTES_PER_SEC);
+const _: () = assert!(H2_PIECE_BYTES as u64 <= 32 * MIN_RESPONSE_BYTES_PER_SEC);
 const _: () = assert!(H2_STREAM_WINDOW_BUFFERS <= H2_CONNECTION_WINDOW_BUFFERS);

@@ -45,12 +45,12 @@ pub struct Proxies {
 
 impl Proxies {
     /// Whether this connection begins with the PROXY protocol.
-    pub(crate) fn announce(&self, address: SocketAddr) -> bool {
+    pub(crate) fn sends_proxy_header(&self, address: SocketAddr) -> bool {
         self.named_by == NamedBy::ProxyProtocol && self.trusted.contains(address.ip())
     }
 
     /// Returns whether this address is a trusted proxy, which may carry many clients.
-    pub(super) fn trust(&self, address: SocketAddr) -> bool {
+    pub(super) fn is_trusted_proxy(&self, address: SocketAddr) -> bool {
         self.named_by != NamedBy::Nothing && self.trusted.contains(address.ip())
     }
 
@@ -70,14 +70,14 @@ impl Proxies {
         headers: &HeaderMap,
         peer: Peer,
     ) -> (Peer, Option<UnknownClient>) {
-        let is_trusted = self.trust(peer.address);
+        let is_trusted = self.is_trusted_proxy(peer.address);
         let hops = match self.named_by {
             NamedBy::Forwarded if is_trusted => forwarded::elements(headers),
             NamedBy::XForwardedFor if is_trusted => forwarded::x_forwarded_for(headers),
             _ => Vec::new(),
         };
         let (mut sender, is_proxy) = match self.named_by {
-            NamedBy::ProxyProtocol => (peer, names_another(&forwarded::all(headers), peer)),
+            NamedBy::ProxyProtocol => (peer, names_another_client(&forwarded::all(headers), peer)),
             _ if hops.is_empty() => (peer, !forwarded::all(headers).is_empty()),
             _ => self.nearest_untrusted(hops, peer),
         };
@@ -103,12 +103,12 @@ impl Proxies {
                 None => return (found, true),
             }
         }
-        (found, names_another(&hops, found))
+        (found, names_another_client(&hops, found))
     }
 }
 
 /// A trusted proxy may name its client twice, as HAProxy does with `send-proxy` and `option forwardfor`.
-fn names_another(hops: &[forwarded::Hop], client: Peer) -> bool {
+fn names_another_client(hops: &[forwarded::Hop], client: Peer) -> bool {
     let own = client.address.ip().to_canonical();
     hops.iter()
         .any(|hop| hop.address.is_none_or(|it| it.ip().to_canonical() != own))

@@ -127,7 +127,7 @@ impl Socket {
         if is_drained { Ok(()) } else { read }
     }
 
-    fn written(&self, result: io::Result<usize>) -> Option<io::Result<usize>> {
+    fn record_write(&self, result: io::Result<usize>) -> Option<io::Result<usize>> {
         match result {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
             result => {
@@ -147,7 +147,7 @@ impl Socket {
                 self.activity.write_blocked();
                 return Poll::Pending;
             }
-            if let Some(result) = self.written(write(&self.stream)) {
+            if let Some(result) = self.record_write(write(&self.stream)) {
                 return Poll::Ready(result);
             }
         }

@@ -12,60 +12,65 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
-use super::limits::transfer_rate::{Judgement, Pace};
-use super::limits::{H2_OWN_STREAMS, JUDGED_EVERY, Limits};
+use super::limits::transfer_rate::{RateCheck, RateMeter};
+use super::limits::{H2_OWN_STREAMS, Limits, RATE_CHECK_INTERVAL};
 
 tokio::task_local! {
     /// The read rate of the stream that this task serves.
-    static TAKING: Arc<StreamReadRate>;
+    static READ_RATE: Arc<StreamReadRate>;
 }
 
 /// The rate at which a client reads one response.
 #[derive(Debug, Default)]
 pub(super) struct StreamReadRate {
-    pace: Mutex<(Pace, Handed)>,
-    is_starved: AtomicBool,
+    meter: Mutex<(RateMeter, UnconfirmedBytes)>,
+    is_too_slow: AtomicBool,
 }
 
 /// Bytes that were handed to hyper, and that the client is not yet known to have accepted.
-type Handed = u64;
+type UnconfirmedBytes = u64;
 
 impl StreamReadRate {
     /// Returns the state of this task's stream. Returns `None` on HTTP/1, where the socket shows
     /// the client's progress.
-    pub(super) fn of_this_stream() -> Option<Arc<Self>> {
-        TAKING.try_with(Arc::clone).ok()
+    pub(super) fn current() -> Option<Arc<Self>> {
+        READ_RATE.try_with(Arc::clone).ok()
     }
 
     /// Records a poll for more data, which shows that the earlier pieces are being sent.
-    pub(super) fn asked(&self) {
-        let (pace, handed) = &mut *self.pace.lock();
-        pace.moved(Instant::now(), std::mem::take(handed));
+    pub(super) fn record_poll(&self) {
+        let (meter, unconfirmed) = &mut *self.meter.lock();
+        meter.record_progress(Instant::now(), std::mem::take(unconfirmed));
     }
 
     /// Records that a piece was handed to hyper, and starts waiting for the client.
-    pub(super) fn handed(&self, bytes: u64) {
-        let (pace, handed) = &mut *self.pace.lock();
-        *handed += bytes;
-        pace.waiting(Instant::now());
+    pub(super) fn record_sent(&self, bytes: u64) {
+        let (meter, unconfirmed) = &mut *self.meter.lock();
+        *unconfirmed += bytes;
+        meter.begin_wait(Instant::now());
     }
 
     /// Whether the stream is reset because its client is too slow.
-    pub(super) fn is_starved(&self) -> bool {
-        self.is_starved.load(Ordering::Relaxed)
+    pub(super) fn is_too_slow(&self) -> bool {
+        self.is_too_slow.load(Ordering::Relaxed)
     }
 
     /// Returns once the client is too slow.
-    async fn starved(&self, limits: &Limits) {
+    async fn wait_until_too_slow(&self, limits: &Limits) {
         loop {
             let now = Instant::now();
-            let until = match self.pace.lock().0.judge(now, limits.slowest_taker()) {
-                Some(Judgement::TooSlow) => {
-                    self.is_starved.store(true, Ordering::Relaxed);
+            let until = match self
+                .meter
+                .lock()
+                .0
+                .check_rate(now, limits.minimum_read_rate())
+            {
+                Some(RateCheck::TooSlow) => {
+                    self.is_too_slow.store(true, Ordering::Relaxed);
                     return;
                 }
-                Some(Judgement::GoodUntil(then)) => then,
-                None => now + JUDGED_EVERY,
+                Some(RateCheck::RecheckAt(then)) => then,
+                None => now + RATE_CHECK_INTERVAL,
             };
             sleep_until(until).await;
         }
@@ -105,13 +110,13 @@ where
             return;
         };
         let limits = self.limits.clone();
-        let taking = Arc::new(StreamReadRate::default());
-        let answering = TAKING.scope(Arc::clone(&taking), stream);
+        let read_rate = Arc::new(StreamReadRate::default());
+        let responding = READ_RATE.scope(Arc::clone(&read_rate), stream);
         tokio::spawn(async move {
             tokio::select! {
-                _sent = answering => {}
+                _sent = responding => {}
                 // Dropping it resets the stream.
-                () = taking.starved(&limits) => {}
+                () = read_rate.wait_until_too_slow(&limits) => {}
             }
             drop(permit);
         });

@@ -93,7 +93,7 @@ pub struct Tls {
     /// For clients that request [`PEER_SERVER_NAME`].
     for_peers: Option<Arc<ServerConfig>>,
     /// `None` if `config` has its own certificate resolver.
-    kept: Option<Arc<Kept>>,
+    reloadable: Option<Arc<ReloadablePair>>,
     /// Whether the listener also serves clients that send no handshake.
     pub(super) is_optional: bool,
 }
@@ -115,18 +115,18 @@ impl Tls {
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let contents = Contents::read(&files)?;
         let (digest, pair) = (contents.digest(), TlsPair::new(&contents, &files)?);
-        let kept = Arc::new(Kept {
+        let reloadable = Arc::new(ReloadablePair {
             files,
             replacement: RwLock::new(None),
             pair: RwLock::new(Arc::new(pair)),
-            looked_at: Mutex::new(digest),
+            last_digest: Mutex::new(digest),
         });
-        kept.renew();
+        reloadable.renew();
         let config = |provider| {
             let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
                 .with_safe_default_protocol_versions()?
                 .with_no_client_auth()
-                .with_cert_resolver(Arc::<Kept>::clone(&kept));
+                .with_cert_resolver(Arc::<ReloadablePair>::clone(&reloadable));
             // OpenSSL's clients put AES-256 first.
             config.ignore_client_order = has_aes_instructions();
             config.alpn_protocols = ALPN.iter().map(|name| name.to_vec()).collect();
@@ -139,8 +139,8 @@ impl Tls {
         let (config, with_p384) = (config(provider())?, config(with_p384)?);
         Ok(Self {
             with_p384: Some(Arc::new(with_p384)),
-            kept: Some(kept),
-            ..Self::of_config(config)
+            reloadable: Some(reloadable),
+            ..Self::from_config(config)
         })
     }
 
@@ -155,13 +155,13 @@ impl Tls {
     }
 
     /// Wraps a configuration that resolves its own certificates.
-    pub(crate) fn of_config(config: ServerConfig) -> Self {
+    pub(crate) fn from_config(config: ServerConfig) -> Self {
         Self {
             config: Arc::new(config),
             with_p384: None,
             by_name: Arc::default(),
             for_peers: None,
-            kept: None,
+            reloadable: None,
             is_optional: false,
         }
     }
@@ -188,16 +188,16 @@ impl Tls {
                 Err(error) => warn!(%error, "keeping the previous TLS certificate"),
             }
         }
-        let kept = self.kept.as_ref();
-        let reloaded = kept.map_or(Ok(Reloaded::Unchanged), |kept| kept.reload());
-        kept.inspect(|kept| kept.renew());
+        let reloadable = self.reloadable.as_ref();
+        let reloaded = reloadable.map_or(Ok(Reloaded::Unchanged), |reloadable| reloadable.reload());
+        reloadable.inspect(|reloadable| reloadable.renew());
         reloaded
     }
 
     /// Reloads the files periodically and logs the results. Never returns.
     #[boxed]
     pub async fn watch(self) {
-        let mut ticks = interval(LOOK_AGAIN);
+        let mut ticks = interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut unreadable = false;
         loop {
@@ -229,7 +229,7 @@ impl Tls {
 
     /// The pair that new connections get.
     pub fn served(&self) -> Option<Arc<TlsPair>> {
-        Some(self.kept.as_ref()?.served())
+        Some(self.reloadable.as_ref()?.served())
     }
 
     fn is_replaced(&self) -> bool {
@@ -239,14 +239,14 @@ impl Tls {
 
     /// Returns the replacement that was most recently passed to [`Self::replace`].
     pub fn replacement(&self) -> Option<Replacement> {
-        self.kept.as_ref()?.replacement()
+        self.reloadable.as_ref()?.replacement()
     }
 
     /// Serves `replacement` instead of the files, until it expires or they have a certificate that was issued after it
     /// was set.
     pub fn replace(&self, replacement: Replacement) {
-        if let Some(kept) = &self.kept {
-            *kept.replacement.write() = Some(replacement);
+        if let Some(reloadable) = &self.reloadable {
+            *reloadable.replacement.write() = Some(replacement);
         }
     }
 
@@ -282,23 +282,23 @@ impl Tls {
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")
-            .field("kept", &self.kept)
+            .field("kept", &self.reloadable)
             .finish_non_exhaustive()
     }
 }
 
 /// The pair in use, with the state for reloading it.
-struct Kept {
+struct ReloadablePair {
     files: TlsFiles,
     pair: RwLock<Arc<TlsPair>>,
     replacement: RwLock<Option<Replacement>>,
     /// The digest of both files at the last check.
-    looked_at: Mutex<ContentDigest>,
+    last_digest: Mutex<ContentDigest>,
 }
 
 pub(crate) type ContentDigest = [u8; 32];
 
-impl Kept {
+impl ReloadablePair {
     fn replacement(&self) -> Option<Replacement> {
         self.replacement.read().clone()
     }
@@ -326,11 +326,11 @@ impl Kept {
         let contents = Contents::read(&self.files)?;
         let digest = contents.digest();
         {
-            let mut looked_at = self.looked_at.lock();
-            if *looked_at == digest {
+            let mut last_digest = self.last_digest.lock();
+            if *last_digest == digest {
                 return Ok(Reloaded::Unchanged);
             }
-            *looked_at = digest;
+            *last_digest = digest;
         }
         let pair = TlsPair::new(&contents, &self.files)?;
         let pair = pair.renewed(now_ms())?.unwrap_or(pair);
@@ -339,13 +339,13 @@ impl Kept {
     }
 }
 
-impl ResolvesServerCert for Kept {
+impl ResolvesServerCert for ReloadablePair {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.served().certified))
     }
 }
 
-impl fmt::Debug for Kept {
+impl fmt::Debug for ReloadablePair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Kept")
             .field("files", &self.files)
@@ -473,4 +473,4 @@ const ALPN: [&[u8]; 2] = [b"http/1.1", b"h2"];
 const FAST_GROUPS: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
 
 /// Interval between checks for a new certificate. Each check reads two small files.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);

@@ -70,30 +70,30 @@ pub(super) enum TransportError {
 
 impl Transport {
     /// Returns the client's address and scheme, from the PROXY header if one is expected.
-    pub(super) async fn announced(
+    pub(super) async fn read_proxy_header(
         &self,
         socket: &mut Socket,
         address: SocketAddr,
     ) -> Result<Peer, TransportError> {
         let scheme = Scheme::Http;
-        if !self.proxies.announce(address) {
+        if !self.proxies.sends_proxy_header(address) {
             return Ok(Peer { address, scheme });
         }
-        let mut begun = BytesMut::new();
+        let mut received = BytesMut::new();
         loop {
-            begun.reserve(PROXY_READ_BYTES);
-            let gone = socket.read_buf(&mut begun).await? == 0;
-            match parse_header(&begun)? {
+            received.reserve(PROXY_READ_BYTES);
+            let is_closed = socket.read_buf(&mut received).await? == 0;
+            match parse_header(&received)? {
                 Parsed::Complete {
                     len,
                     client,
                     scheme,
                 } => {
-                    socket.unread(begun.split_off(len).freeze());
+                    socket.unread(received.split_off(len).freeze());
                     let address = client.unwrap_or(address);
                     return Ok(Peer { address, scheme });
                 }
-                Parsed::Incomplete if gone || begun.len() >= MAX_HEADER_LEN => {
+                Parsed::Incomplete if is_closed || received.len() >= MAX_HEADER_LEN => {
                     return Err(HeaderError.into());
                 }
                 Parsed::Incomplete => {}
@@ -102,7 +102,7 @@ impl Transport {
     }
 
     /// Runs the TLS handshake, if the connection uses TLS.
-    pub(super) async fn secured(
+    pub(super) async fn handshake(
         &self,
         socket: Socket,
         announced: Peer,
@@ -116,11 +116,11 @@ impl Transport {
         };
         let mut stream = tls.accept(Buffered::new(socket)).await?;
         let (_, session) = stream.get_mut();
-        if !self.proxies.trust(announced.address) {
-            let is_older = session.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_2);
+        if !self.proxies.is_trusted_proxy(announced.address) {
+            let is_tls_1_2 = session.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_2);
             activity
                 .tls_version
-                .get_or_init(|| TlsVersion(if is_older { "1.2" } else { "1.3" }));
+                .get_or_init(|| TlsVersion(if is_tls_1_2 { "1.2" } else { "1.3" }));
         }
         // HTTP/2 writes frame by frame, and one stream's frames must not wait behind more of another's.
         if session.alpn_protocol() != Some(b"h2") {
@@ -135,8 +135,8 @@ impl Transport {
 
     /// Returns the key for per-client limits, or `None` for a trusted proxy, which has many
     /// clients.
-    pub(super) fn sharer(&self, address: SocketAddr) -> Option<ClientKey> {
-        (!self.proxies.trust(address)).then(|| ClientKey::of(address.ip()))
+    pub(super) fn client_key(&self, address: SocketAddr) -> Option<ClientKey> {
+        (!self.proxies.is_trusted_proxy(address)).then(|| ClientKey::of(address.ip()))
     }
 }
 

@@ -55,7 +55,7 @@ impl Wire {
     }
 
     /// Returns the certificates that the client presented in the handshake.
-    pub(super) fn shown_certificates(&self) -> Option<Arc<ClientCertificates>> {
+    pub(super) fn client_certificates(&self) -> Option<Arc<ClientCertificates>> {
         let Stream::Tls(tls) = &self.stream else {
             return None;
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::{LONGEST_UPLOAD_STALL, STALL};
+use super::{LONGEST_UPLOAD_STALL, STALL_TIMEOUT};
 use crate::Error;
 
 const SLOWEST_BYTES_PER_SECOND: f64 = 2048.0;
@@ -34,7 +34,7 @@ impl Deadline {
             + Duration::from_secs_f64(len as f64 / SLOWEST_BYTES_PER_SECOND);
         *progress = (
             Instant::now(),
-            drain.min(LONGEST_UPLOAD_STALL.saturating_sub(STALL)),
+            drain.min(LONGEST_UPLOAD_STALL.saturating_sub(STALL_TIMEOUT)),
         );
     }
 

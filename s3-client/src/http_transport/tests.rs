@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{advance, pause, resume, timeout};
 
-use super::{Credentials, Endpoint, HttpTransport, STALL};
+use super::{Credentials, Endpoint, HttpTransport, STALL_TIMEOUT};
 use crate::{Body, Error, Key, Transport};
 
 const HEAD_OF_TWO_BYTES: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n";
@@ -102,7 +102,7 @@ async fn a_download_that_stops_halfway_times_out() {
 async fn a_slow_upload_does_not_time_out() {
     let mut exchange = begin(Request::put("/b/k").header("content-length", "8")).await;
     for _ in 0..8 {
-        fast_forward(advance(STALL / 4)).await;
+        fast_forward(advance(STALL_TIMEOUT / 4)).await;
         exchange
             .upload
             .unbounded_send(Bytes::from_static(b"x"))

@@ -40,9 +40,9 @@ pub(crate) struct CertsFolder(PathBuf);
 
 /// Whether a command created its file, or found it already there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Done {
-    Made,
-    WasThere,
+pub(crate) enum Creation {
+    Created,
+    AlreadyExisted,
 }
 
 impl CertsFolder {
@@ -54,7 +54,7 @@ impl CertsFolder {
     /// Opens an initialized folder.
     pub(super) fn open(folder: PathBuf) -> anyhow::Result<Self> {
         let it = Self(folder);
-        if !it.at(AUTHORITY).exists() && !it.at(SECRET).exists() {
+        if !it.path_of(AUTHORITY).exists() && !it.path_of(SECRET).exists() {
             bail!(
                 "{} has no certificate authority and no secret: run `holdfast admin certs init` \
                  first, or name the right folder with --dir",
@@ -65,35 +65,37 @@ impl CertsFolder {
     }
 
     /// Creates the authority, and certificates for the existing processes.
-    pub(crate) fn make_authority(&self) -> anyhow::Result<Done> {
+    pub(crate) fn create_authority(&self) -> anyhow::Result<Creation> {
         let cluster = format!("holdfast-{}", &Uuid::new_v4().simple().to_string()[..8]);
-        let made = self.begin(AUTHORITY, || Ok(Authority::create(&cluster)?.to_string()))?;
+        let created =
+            self.create_once(AUTHORITY, || Ok(Authority::create(&cluster)?.to_string()))?;
         self.renew(|_| false)?;
-        Ok(made)
+        Ok(created)
     }
 
     /// Creates the secret, and keys for the existing processes.
-    pub(super) fn make_secret(&self) -> anyhow::Result<Done> {
-        let made = self.begin(SECRET, || Ok(ClusterSecret::generate().line().to_string()))?;
-        self.share_with_all()?;
-        Ok(made)
+    pub(super) fn create_secret(&self) -> anyhow::Result<Creation> {
+        let created =
+            self.create_once(SECRET, || Ok(ClusterSecret::generate().line().to_string()))?;
+        self.distribute_to_all()?;
+        Ok(created)
     }
 
-    /// Writes the private file `name` with the text from `make`, unless it exists.
-    fn begin(
+    /// Writes the private file `name` with the text from `generate`, unless it exists.
+    fn create_once(
         &self,
         name: &str,
-        make: impl FnOnce() -> anyhow::Result<String>,
-    ) -> anyhow::Result<Done> {
+        generate: impl FnOnce() -> anyhow::Result<String>,
+    ) -> anyhow::Result<Creation> {
         if !self.0.exists() {
-            make_folder(&self.0)?;
+            create_private_folder(&self.0)?;
             crate::start::ignore_in_git(&self.0);
         }
-        if self.at(name).exists() {
-            return Ok(Done::WasThere);
+        if self.path_of(name).exists() {
+            return Ok(Creation::AlreadyExisted);
         }
-        write(&self.at(name), &make()?, PRIVATE)?;
-        Ok(Done::Made)
+        write(&self.path_of(name), &generate()?, PRIVATE)?;
+        Ok(Creation::Created)
     }
 
     /// Returns the issuing authority, if there is one.
@@ -108,7 +110,7 @@ impl CertsFolder {
         let authority = Authority::open(&text);
         authority
             .map(Some)
-            .with_context(|| self.at(name).display().to_string())
+            .with_context(|| self.path_of(name).display().to_string())
     }
 
     /// All holders that have a folder, ordered by role and name.
@@ -157,7 +159,7 @@ impl CertsFolder {
 
     /// Creates the missing files of a holder.
     pub(super) fn add(&self, holder: &Holder) -> anyhow::Result<()> {
-        make_folder(&holder.folder)?;
+        create_private_folder(&holder.folder)?;
         if let Some(authority) = self.authority()? {
             if self.certificate(holder)?.is_none() {
                 self.issue(&authority, holder)?;
@@ -167,7 +169,7 @@ impl CertsFolder {
                 add_renewer(&authority, holder)?;
             }
         }
-        self.share_with(holder)
+        self.distribute_to(holder)
     }
 
     /// Issues certificates to holders that have none or whose certificate `is_due`, and adds
@@ -188,7 +190,7 @@ impl CertsFolder {
                 }
             }
         }
-        self.share_with_all()?;
+        self.distribute_to_all()?;
         Ok(renewed)
     }
 
@@ -198,7 +200,7 @@ impl CertsFolder {
             let new = PeerCertificate::read_pem(&issued.certificate)?;
             let earlier = self.read(REPLACED)?.unwrap_or_default();
             let text = format!("{} {}\n{earlier}", new.serial, old.serial);
-            write(&self.at(REPLACED), &text, PUBLIC)?;
+            write(&self.path_of(REPLACED), &text, PUBLIC)?;
         }
         write(&files.key, &issued.key, PRIVATE)?;
         write(&files.cert, &issued.certificate, PUBLIC)
@@ -258,8 +260,8 @@ impl CertsFolder {
                 revoked.push('\n');
             }
         }
-        write_changed(&self.at(REVOKED), &revoked, PUBLIC)?;
-        self.share_with_all()
+        write_changed(&self.path_of(REVOKED), &revoked, PUBLIC)?;
+        self.distribute_to_all()
     }
 
     /// Returns the revoked processes and serial numbers.
@@ -278,7 +280,7 @@ impl CertsFolder {
     /// Creates the next authority and the next secret, which are trusted but not used yet.
     pub(super) fn begin_replacement(&self) -> anyhow::Result<()> {
         for old in [AUTHORITY_OLD, SECRET_OLD] {
-            if self.at(old).exists() {
+            if self.path_of(old).exists() {
                 bail!(
                     "the last replacement is not finished: run `holdfast admin certs replace finish` first"
                 );
@@ -289,31 +291,31 @@ impl CertsFolder {
                 bail!("this is an intermediate authority: name the root's folder with --dir");
             }
             let cluster = &authority.certificate().cluster;
-            self.begin(AUTHORITY_NEXT, || {
+            self.create_once(AUTHORITY_NEXT, || {
                 Ok(Authority::create(cluster)?.to_string())
             })?;
         }
-        if self.at(SECRET).exists() {
-            self.begin(SECRET_NEXT, || {
+        if self.path_of(SECRET).exists() {
+            self.create_once(SECRET_NEXT, || {
                 Ok(ClusterSecret::generate().line().to_string())
             })?;
         }
-        self.share_with_all()
+        self.distribute_to_all()
     }
 
     /// Switches to the next authority and the next secret. The old ones remain trusted.
     pub(super) fn switch_replacement(&self) -> anyhow::Result<()> {
-        let has_begun = self.at(AUTHORITY_NEXT).exists() || self.at(SECRET_NEXT).exists();
+        let has_begun = self.path_of(AUTHORITY_NEXT).exists() || self.path_of(SECRET_NEXT).exists();
         if !has_begun && !self.is_half_switched()? {
             bail!("no replacement has begun: run `holdfast admin certs replace begin` first");
         }
-        if let (Some(old), true) = (self.authority()?, self.at(AUTHORITY_NEXT).exists()) {
-            write(&self.at(AUTHORITY_OLD), old.pem(), PUBLIC)?;
-            fs::rename(self.at(AUTHORITY_NEXT), self.at(AUTHORITY))?;
+        if let (Some(old), true) = (self.authority()?, self.path_of(AUTHORITY_NEXT).exists()) {
+            write(&self.path_of(AUTHORITY_OLD), old.pem(), PUBLIC)?;
+            fs::rename(self.path_of(AUTHORITY_NEXT), self.path_of(AUTHORITY))?;
         }
-        if let (Some(old), true) = (self.read(SECRET)?, self.at(SECRET_NEXT).exists()) {
-            write(&self.at(SECRET_OLD), &old, PRIVATE)?;
-            fs::rename(self.at(SECRET_NEXT), self.at(SECRET))?;
+        if let (Some(old), true) = (self.read(SECRET)?, self.path_of(SECRET_NEXT).exists()) {
+            write(&self.path_of(SECRET_OLD), &old, PRIVATE)?;
+            fs::rename(self.path_of(SECRET_NEXT), self.path_of(SECRET))?;
         }
         self.renew(|_| true).map(drop)
     }
@@ -322,7 +324,7 @@ impl CertsFolder {
     fn is_half_switched(&self) -> anyhow::Result<bool> {
         let Some(new) = self
             .authority()?
-            .filter(|_| self.at(AUTHORITY_OLD).exists())
+            .filter(|_| self.path_of(AUTHORITY_OLD).exists())
         else {
             return Ok(false);
         };
@@ -345,20 +347,20 @@ impl CertsFolder {
             );
         }
         for name in [AUTHORITY_NEXT, AUTHORITY_OLD, SECRET_NEXT, SECRET_OLD] {
-            durable::remove_if_exists(&self.at(name))?;
+            durable::remove_if_exists(&self.path_of(name))?;
         }
-        self.share_with_all()
+        self.distribute_to_all()
     }
 
-    fn share_with_all(&self) -> anyhow::Result<()> {
+    fn distribute_to_all(&self) -> anyhow::Result<()> {
         self.update_intermediate()?;
         let holders = self.holders()?;
-        holders.iter().try_for_each(|it| self.share_with(it))
+        holders.iter().try_for_each(|it| self.distribute_to(it))
     }
 
     /// Writes the shared files into a holder's folder: the trusted authorities, the revocations,
     /// and its secret or derived key.
-    fn share_with(&self, holder: &Holder) -> anyhow::Result<()> {
+    fn distribute_to(&self, holder: &Holder) -> anyhow::Result<()> {
         let (folder, peer, files) = (&holder.folder, &holder.peer, holder.files());
         if let Some(authority) = self.authority()? {
             write_changed(&files.authority, &self.trusted(&authority)?, PUBLIC)?;
@@ -370,7 +372,7 @@ impl CertsFolder {
                 continue;
             };
             let secrets = ClusterSecret::parse_file(&text);
-            for secret in secrets.with_context(|| self.at(name).display().to_string())? {
+            for secret in secrets.with_context(|| self.path_of(name).display().to_string())? {
                 lines.push_str(&match peer.role {
                     PeerRole::Gateway | PeerRole::Worker => secret.line(),
                     PeerRole::Node => secret.node_key(&peer.name).line(&peer.name),
@@ -389,7 +391,7 @@ impl CertsFolder {
             let missing = || {
                 format!(
                     "{} is missing: copy the intermediate's whole folder",
-                    self.at(TRUSTED).display()
+                    self.path_of(TRUSTED).display()
                 )
             };
             return self.read(TRUSTED)?.with_context(missing);
@@ -401,12 +403,12 @@ impl CertsFolder {
         Ok(trusted + &self.read(AUTHORITY_OLD)?.unwrap_or_default())
     }
 
-    fn at(&self, name: &str) -> PathBuf {
+    fn path_of(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
     fn read(&self, name: &str) -> anyhow::Result<Option<String>> {
-        read(&self.at(name))
+        read(&self.path_of(name))
     }
 }
 
@@ -419,12 +421,12 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-pub(crate) fn make_folder(folder: &Path) -> anyhow::Result<()> {
-    let made = fs::DirBuilder::new()
+pub(crate) fn create_private_folder(folder: &Path) -> anyhow::Result<()> {
+    let created = fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(folder);
-    made.with_context(|| format!("can't create {}", folder.display()))
+    created.with_context(|| format!("can't create {}", folder.display()))
 }
 
 /// Whether a file has exactly the bytes of `text`. A copy with a byte order mark does not, because

@@ -305,7 +305,7 @@ async fn a_machine_is_a_node_and_a_gateway_to_separate_processes() {
             for (from, to) in [("machine-m2", "node-n1"), ("gateway-g1", "machine-n1")] {
                 let address = "10.0.0.1:9100".parse().unwrap();
                 let node = config(to).node("n1", address).unwrap();
-                let client = config(from).same_asker().unwrap();
+                let client = config(from).configured_client_identity().unwrap();
                 assert!(
                     asks(&client, &node).await,
                     "{begin}, {step}: {from} to {to}"

@@ -30,7 +30,7 @@ impl Machine {
 
     fn local<'a>(&self, args: &'a ConnectionArgs, variables: &str) -> anyhow::Result<Local<'a>> {
         let variables = assignments(&variables.replace(' ', "\n"));
-        Local::with(
+        Local::from_sources(
             args,
             variables,
             &self.at("etc/holdfast.toml"),

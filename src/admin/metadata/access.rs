@@ -20,12 +20,12 @@ use crate::start::DataFolder;
 
 /// The value of `--access-from`.
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum AccessSource {
     File(PathBuf),
     Postgres(PostgresUrl),
 }
 
-impl FromStr for Place {
+impl FromStr for AccessSource {
     type Err = Infallible;
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
@@ -60,7 +60,7 @@ pub(super) async fn plan(
         .rewind()
         .context("the backup is read twice, so it can't be a pipe: copy it to a file")?;
     let progress = Progress::of_file(as_json, "comparing access", backup)?;
-    let plan = plan_access(backup.try_clone()?, &places(args, data)).await?;
+    let plan = plan_access(backup.try_clone()?, &newer_states(args, data)).await?;
     progress.stop();
     backup.rewind()?;
 
@@ -100,11 +100,11 @@ pub(super) async fn plan(
     })
 }
 
-fn places(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState> {
+fn newer_states(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState> {
     let server = |url: &PostgresUrl| NewerState::Postgres(url.secret().to_owned());
     match &args.access_from {
-        Some(Place::File(path)) => vec![NewerState::File(path.clone())],
-        Some(Place::Postgres(url)) => vec![server(url)],
+        Some(AccessSource::File(path)) => vec![NewerState::File(path.clone())],
+        Some(AccessSource::Postgres(url)) => vec![server(url)],
         None => {
             let files = [
                 Some(newest_beside(&args.file)),
@@ -113,8 +113,10 @@ fn places(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState> {
             let files = files.into_iter().flatten().filter(|it| it.exists());
             let files = files.map(NewerState::File);
             let aside = data.into_iter().flat_map(|it| set_aside(&it.database()));
-            let places = files.chain(args.into.as_ref().map(server));
-            places.chain(aside.map(NewerState::SetAside)).collect()
+            let newer_states = files.chain(args.into.as_ref().map(server));
+            newer_states
+                .chain(aside.map(NewerState::SetAside))
+                .collect()
         }
     }
 }

@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 use super::nodes::{Nodes, NodesArgs};
 use super::{Drives, backup_from_drives, create_output};
-use crate::admin::metadata::{newest_beside, read, tell};
+use crate::admin::metadata::{newest_beside, print_summary, read};
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -65,13 +65,13 @@ fn time_ms(text: &str) -> anyhow::Result<u64> {
 }
 
 pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow::Result<()> {
-    let drives = match Nodes::of(&args.nodes).await? {
+    let drives = match Nodes::connect(&args.nodes).await? {
         Some(nodes) => Drives::OnNodes(nodes),
-        None => Drives::below(data).await?,
+        None => Drives::in_data_folder(data).await?,
     };
-    let (slips, (files, mut survey)) = (drives.slips().await?, drives.journal().await?);
-    for why in &slips.bad {
-        eprintln!("! {why}");
+    let (manifests, (files, mut survey)) = (drives.manifests().await?, drives.journal().await?);
+    for reason in &manifests.bad {
+        eprintln!("! {reason}");
     }
     for (drive, error) in &survey.failures {
         eprintln!("! can't list the journal on drive {drive}: {error}");
@@ -79,36 +79,37 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     let mut points = survey.restore_points();
     points.retain(|it| it.is_kept(SystemClock.now_ms()));
     let Some(to) = args.to.clone() else {
-        return list(&slips, &survey, &points, as_json);
+        return list(&manifests, &survey, &points, as_json);
     };
     let point = choose_point(&args, &points)?;
     if let Some(point) = point {
         survey.end_at(point.end());
     }
     let until_ms = args.until.unwrap_or(u64::MAX);
-    let is_wanted =
-        |slip: &&Manifest| args.id.is_none_or(|id| id == slip.backup) && slip.taken_ms <= until_ms;
-    let slip = slips
+    let is_wanted = |manifest: &&Manifest| {
+        args.id.is_none_or(|id| id == manifest.backup) && manifest.taken_ms <= until_ms
+    };
+    let manifest = manifests
         .found
         .iter()
         .find(is_wanted)
         .filter(|_| point.is_none());
     let journal_ms = survey.newest_ms(until_ms).filter(|_| args.id.is_none());
-    let source = match slip {
-        Some(slip) if journal_ms <= Some(slip.taken_ms) => {
-            backup_from_drives(&drives, slip, &to, as_json).await?;
-            place_of(slip)
+    let source = match manifest {
+        Some(manifest) if journal_ms <= Some(manifest.taken_ms) => {
+            backup_from_drives(&drives, manifest, &to, as_json).await?;
+            backup_url(manifest)
         }
         None if args.id.is_some() || survey.files.is_empty() => {
             bail!("no reachable drive has a manifest of such a backup, or a journal of PostgreSQL")
         }
         _ => {
             let rebuilt = from_journal(&*files, survey, until_ms, &to, as_json).await;
-            if let (Err(_), Some(slip)) = (&rebuilt, slip) {
+            if let (Err(_), Some(manifest)) = (&rebuilt, manifest) {
                 eprintln!(
                     "`--id {}` recovers the backup of {}.",
-                    slip.backup.simple(),
-                    rfc3339(slip.taken_ms)
+                    manifest.backup.simple(),
+                    rfc3339(manifest.taken_ms)
                 );
             }
             rebuilt.map(|()| "the journal".to_owned())?
@@ -116,7 +117,7 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     };
     let file = to.clone();
     let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;
-    tell(&info, as_json)?;
+    print_summary(&info, as_json)?;
     warn_of_unread_nodes(&drives, &info);
     if (point.is_some() || args.until.is_some() || args.id.is_some())
         && let (files, survey) = drives.journal().await?
@@ -200,11 +201,11 @@ async fn from_journal(
         );
     }
     let (new, counts) = (create_output(to)?, Arc::<RebuildProgress>::default());
-    let shown = Arc::clone(&counts);
+    let live_counts = Arc::clone(&counts);
     let progress = Progress::poll(as_json, move || {
-        let (step, [done, total]) = match shown.rows[1].load(Relaxed) {
-            0 => ("reading the journal's files", &shown.files),
-            _ => ("writing the rows", &shown.rows),
+        let (step, [done, total]) = match live_counts.rows[1].load(Relaxed) {
+            0 => ("reading the journal's files", &live_counts.files),
+            _ => ("writing the rows", &live_counts.rows),
         };
         Position::new(step, done.load(Relaxed), total.load(Relaxed))
     });
@@ -259,37 +260,37 @@ async fn recover_newest(
 /// Warns if some nodes were not read. If all drives with the end of the journal are missing, no gap
 /// reveals that.
 fn warn_of_unread_nodes(drives: &Drives, info: &ImageInfo) {
-    let known = info
+    let recorded = info
         .tables
         .iter()
         .find(|it| it.0 == "nodes")
         .map_or(0, |it| it.1);
     if let Drives::OnNodes(nodes) = drives
         && let read = nodes.store.nodes().len() as u64
-        && read < known
+        && read < recorded
     {
         eprintln!(
-            "! only {read} of the cluster's {known} storage nodes were read. If the time below is too early, the others may have newer changes"
+            "! only {read} of the cluster's {recorded} storage nodes were read. If the time below is too early, the others may have newer changes"
         );
     }
 }
 
-fn place_of(slip: &Manifest) -> String {
-    format!("s3://{}/{}", slip.bucket, slip.key)
+fn backup_url(manifest: &Manifest) -> String {
+    format!("s3://{}/{}", manifest.bucket, manifest.key)
 }
 
 fn list(
-    slips: &Manifests,
+    manifests: &Manifests,
     survey: &Survey,
     points: &[RestorePoint],
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let backups = slips.found.iter().map(|slip| BackupView {
-        id: slip.backup.simple().to_string(),
-        taken_ms: slip.taken_ms,
-        expires_ms: slip.expires_ms,
-        place: place_of(slip),
-        bytes: slip.bytes,
+    let backups = manifests.found.iter().map(|manifest| BackupView {
+        id: manifest.backup.simple().to_string(),
+        taken_ms: manifest.taken_ms,
+        expires_ms: manifest.expires_ms,
+        place: backup_url(manifest),
+        bytes: manifest.bytes,
         holds_bytes: None,
     });
     let view = BackupsView {

@@ -56,7 +56,7 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Connects to the named nodes. Returns `None` if none is named, in which case the drives are
     /// below a data folder.
-    pub(crate) async fn of(args: &NodesArgs) -> anyhow::Result<Option<Self>> {
+    pub(crate) async fn connect(args: &NodesArgs) -> anyhow::Result<Option<Self>> {
         let mut nodes: Vec<Member> = args.nodes.iter().map(|node| node.0.clone()).collect();
         if let Some(file) = &args.cluster_file {
             for (name, address) in nodes_in(file)? {
@@ -71,14 +71,15 @@ impl Nodes {
             Some(file) => Config::read(file)?.0,
             None => Config::default(),
         };
-        let store = RemoteStore::new(config.with_renewal(config.peers.same_asker()?)?);
+        let store =
+            RemoteStore::new(config.with_renewal(config.peers.configured_client_identity()?)?);
         let mut members = Members::default();
-        let (mut cluster, mut silent) = (None, Vec::new());
+        let (mut cluster, mut failures) = (None, Vec::new());
         for node in nodes {
             let view = match store.ask(&node).await {
                 Ok(view) => view,
                 Err(error) => {
-                    silent.push(error.to_string());
+                    failures.push(error.to_string());
                     continue;
                 }
             };
@@ -94,8 +95,8 @@ impl Nodes {
             members.drives.extend(view.drives);
             members.nodes.push(node);
         }
-        for why in &silent {
-            eprintln!("! {why}");
+        for reason in &failures {
+            eprintln!("! {reason}");
         }
         if members.drives.is_empty() {
             return Err(anyhow!("no drive of any storage node is reachable"));

@@ -227,31 +227,31 @@ impl<'a> Run<'a> {
         } else {
             &[]
         };
-        for at in 0..count {
-            let target = &self.targets[at];
-            let left = time_left(began.elapsed(), at as u64, (count - at) as u64);
+        for index in 0..count {
+            let target = &self.targets[index];
+            let left = time_left(began.elapsed(), index as u64, (count - index) as u64);
             let left = left.map(|it| format!(" (about {} left)", duration(it.as_secs())));
             let (name, change) = (&target.machine.name, target.change());
             say!(
                 "\n[{}/{count}] {name}: {change}{}",
-                at + 1,
+                index + 1,
                 left.unwrap_or_default()
             );
             self.wait_until_it_may_stop(target, target.restarts_holdfast())?;
-            self.targets[at].install_package()?;
+            self.targets[index].install_package()?;
             // Don't wait for a broken machine, because the folder may contain its fix.
-            if !self.targets[at].installation.is_broken {
-                self.wait_until_it_serves_again(&self.targets[at])?;
+            if !self.targets[index].installation.is_broken {
+                self.wait_until_it_serves_again(&self.targets[index])?;
             }
-            self.install_folder(at, options)?;
+            self.install_folder(index, options)?;
         }
         Ok(())
     }
 
-    fn install_folder(&mut self, at: usize, options: &[&str]) -> anyhow::Result<()> {
-        self.targets[at].install(&self.args.out, options)?;
-        self.wait_until_it_serves_again(&self.targets[at])?;
-        self.targets[at].note_installed(self.plan, &self.args.out)
+    fn install_folder(&mut self, index: usize, options: &[&str]) -> anyhow::Result<()> {
+        self.targets[index].install(&self.args.out, options)?;
+        self.wait_until_it_serves_again(&self.targets[index])?;
+        self.targets[index].record_installed(self.plan, &self.args.out)
     }
 
     fn wait_until_it_serves_again(&self, target: &Target<'_>) -> anyhow::Result<()> {
@@ -268,15 +268,15 @@ impl<'a> Run<'a> {
     }
 
     fn finish_change_of_servers(&mut self) -> anyhow::Result<()> {
-        for at in 0..self.targets.len() {
-            let target = &self.targets[at];
+        for index in 0..self.targets.len() {
+            let target = &self.targets[index];
             let (name, leaving) = (&target.machine.name, target.check.leaving.join(", "));
             if leaving.is_empty() || !self.plan.has_machine(name) {
                 continue;
             }
             say!("\n{name}: dropping the former database servers ({leaving}) from its settings");
             self.wait_until_it_may_stop(target, true)?;
-            self.install_folder(at, &["--finish"])?;
+            self.install_folder(index, &["--finish"])?;
         }
         Ok(())
     }
@@ -316,11 +316,11 @@ impl<'a> Run<'a> {
         let mut regions = self.plan.regions();
         regions.sort_by_key(|it| **it != self.plan.region);
         let appliers = Vec::from_iter(regions.iter().filter_map(|it| self.nodes_in(it).next()));
-        for (at, target) in appliers.iter().enumerate() {
+        for (index, target) in appliers.iter().enumerate() {
             say!("\n{}: applying the cluster file", target.machine.name);
             self.wait_for(target, &["admin", "node", "list"])?;
             let mut action = vec!["admin", "apply", "/etc/holdfast/cluster.toml"];
-            if at + 1 < regions.len() || !self.skipped().is_empty() {
+            if index + 1 < regions.len() || !self.skipped().is_empty() {
                 action.push("--partial");
             }
             ensure!(

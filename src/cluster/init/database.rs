@@ -28,7 +28,7 @@ use super::folder::Files;
 use super::machine::Machine;
 use super::plan::Plan;
 use super::secrets::read_existing;
-use crate::admin::certs::folder::{PRIVATE, make_folder, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, read, write_changed};
 
 /// PostgreSQL's `max_connections`.
 pub(super) const MAX_CONNECTIONS: usize = 500;
@@ -51,7 +51,7 @@ pub(super) struct DatabaseSecrets(BTreeMap<String, String>);
 impl DatabaseSecrets {
     pub(super) fn create(folder: &Path, plan: &Plan) -> anyhow::Result<Self> {
         let files = new_secrets(plan)?;
-        make_folder(folder)?;
+        create_private_folder(folder)?;
         for (name, text) in &files {
             write_changed(&folder.join(name), text, PRIVATE)?;
         }
@@ -211,10 +211,10 @@ pub(super) fn with_servers(url: &str, plan: &Plan) -> Option<String> {
     let (user, rest) = address.rsplit_once('@')?;
     let (_, database) = rest.split_once('/')?;
     let application = format!("application_name=holdfast-{}", plan.server_changes.revision);
-    let kept = query
+    let other_parameters = query
         .split('&')
         .filter(|it| !it.is_empty() && !it.starts_with("application_name="));
-    let query = kept
+    let query = other_parameters
         .chain([application.as_str()])
         .collect::<Vec<_>>()
         .join("&");

@@ -19,7 +19,7 @@ use super::machine::Machine;
 use super::plan::Plan;
 use super::plan_copy::{self, PlanCopy};
 use super::secrets::Secrets;
-use crate::admin::certs::folder::{PRIVATE, has_content, make_folder, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, has_content, write_changed};
 
 const INSTALL: &str = "install.sh";
 const CLUSTER_FILE: &str = "etc/holdfast/cluster.toml";
@@ -43,7 +43,7 @@ impl Files {
             is_changed |= ![CLUSTER_FILE, MEMBERSHIP, plan_copy::ON_MACHINE]
                 .contains(&path.as_str())
                 && !has_content(&file, text)?;
-            make_folder(file.parent().unwrap_or(folder))?;
+            create_private_folder(file.parent().unwrap_or(folder))?;
             write_changed(&file, text, if path == INSTALL { 0o700 } else { PRIVATE })?;
         }
         Ok(is_changed)

@@ -132,7 +132,7 @@ impl<'a> Topology<'a> {
             reads: true,
             writes: true,
         };
-        for failed in self.ways_to_fail(&cases[0], failure) {
+        for failed in self.failure_combinations(&cases[0], failure) {
             let has_database = self.database_survives(&failed);
             for case in &cases {
                 let outcome = case.outcome(failed.clone());
@@ -183,7 +183,7 @@ impl<'a> Topology<'a> {
         })
     }
 
-    fn ways_to_fail(&self, case: &WhatIf<'_>, failure: Failure) -> Vec<Vec<Unit>> {
+    fn failure_combinations(&self, case: &WhatIf<'_>, failure: Failure) -> Vec<Vec<Unit>> {
         use FailureDomain::{Drive, Node, Zone};
         let (first, second) = match failure {
             Failure::Drive => (Drive, None),
@@ -199,17 +199,17 @@ impl<'a> Topology<'a> {
             let all = units.iter().filter(move |unit| unit.kind == kind);
             all.filter(|unit| !unit.drives().is_disjoint(&samples))
         };
-        let mut ways = Vec::new();
+        let mut combinations = Vec::new();
         for one in of_kind(first) {
             match second {
-                None => ways.push(vec![one.clone()]),
+                None => combinations.push(vec![one.clone()]),
                 Some(second) => {
                     let others = of_kind(second).filter(|it| it.drives().is_disjoint(one.drives()));
-                    ways.extend(others.map(|other| vec![one.clone(), other.clone()]));
+                    combinations.extend(others.map(|other| vec![one.clone(), other.clone()]));
                 }
             }
         }
-        ways
+        combinations
     }
 
     /// Returns the drives of two machines of each kind. They represent all other drives, because

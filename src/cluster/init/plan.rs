@@ -85,11 +85,11 @@ impl Plan {
             args.drives.is_empty() || !args.machines.is_empty(),
             "--drive applies to the machines named in the same command: name them as NAME=IP"
         );
-        let usual_region = usual_region(saved.as_ref(), args)?;
+        let default_region = default_region(saved.as_ref(), args)?;
         let mut named = BTreeSet::new();
         for arg in &args.machines {
             ensure!(named.insert(&arg.name), "{} is named twice", arg.name);
-            add_or_update(&mut machines, arg, &args.drives, usual_region.as_ref())?;
+            add_or_update(&mut machines, arg, &args.drives, default_region.as_ref())?;
         }
         check(&machines)?;
         let installs_database = saved.as_ref().map_or(args.database.is_none(), |it| {
@@ -170,7 +170,7 @@ const fn default_protection() -> FailureDomain {
 }
 
 /// Returns the default region for a new machine, or `None` if the machine must name one.
-fn usual_region(saved: Option<&Plan>, args: &InitArgs) -> anyhow::Result<Option<Region>> {
+fn default_region(saved: Option<&Plan>, args: &InitArgs) -> anyhow::Result<Option<Region>> {
     Ok(match (saved, &args.region) {
         (Some(saved), Some(region)) if saved.region != *region => bail!(
             "the first region is {} and can't change. To add a region, write its machines as \
@@ -187,10 +187,10 @@ fn usual_region(saved: Option<&Plan>, args: &InitArgs) -> anyhow::Result<Option<
 }
 
 fn remove(machines: &mut Vec<Machine>, name: &str) -> anyhow::Result<()> {
-    let Some(at) = machines.iter().position(|it| it.name == name) else {
+    let Some(index) = machines.iter().position(|it| it.name == name) else {
         bail!("the cluster has no machine named {name}");
     };
-    machines.remove(at);
+    machines.remove(index);
     Ok(())
 }
 
@@ -198,7 +198,7 @@ fn add_or_update(
     machines: &mut Vec<Machine>,
     arg: &MachineArg,
     common_drives: &[String],
-    usual_region: Option<&Region>,
+    default_region: Option<&Region>,
 ) -> anyhow::Result<()> {
     let is_witness = arg.is_witness()
         || machines
@@ -209,8 +209,8 @@ fn add_or_update(
         false => arg.drives.clone(),
     };
     let name = &arg.name;
-    let Some(known) = machines.iter_mut().find(|it| it.name == *name) else {
-        let Some(region) = arg.region.as_ref().or(usual_region) else {
+    let Some(existing) = machines.iter_mut().find(|it| it.name == *name) else {
+        let Some(region) = arg.region.as_ref().or(default_region) else {
             bail!(
                 "the cluster has several regions: write {name}={},region=NAME",
                 arg.address
@@ -226,24 +226,24 @@ fn add_or_update(
         });
         return Ok(());
     };
-    let correct = format!("If {name} is not installed yet, add --remove {name} to plan it again");
+    let advice = format!("If {name} is not installed yet, add --remove {name} to plan it again");
     ensure!(
-        known.address == arg.address,
-        "{name} has the address {}, which can't change. {correct}",
-        known.address
+        existing.address == arg.address,
+        "{name} has the address {}, which can't change. {advice}",
+        existing.address
     );
     ensure!(
-        arg.zone.as_ref().is_none_or(|zone| *zone == known.zone),
-        "{name} is in the zone {}, which can't change. {correct}",
-        known.zone
+        arg.zone.as_ref().is_none_or(|zone| *zone == existing.zone),
+        "{name} is in the zone {}, which can't change. {advice}",
+        existing.zone
     );
     ensure!(
-        arg.region.as_ref().is_none_or(|it| *it == known.region),
-        "{name} is at the site {}, which can't change or be renamed. {correct}",
-        known.region
+        arg.region.as_ref().is_none_or(|it| *it == existing.region),
+        "{name} is at the site {}, which can't change or be renamed. {advice}",
+        existing.region
     );
     if !drives.is_empty() {
-        known.drives = drives;
+        existing.drives = drives;
     }
     Ok(())
 }
@@ -304,9 +304,9 @@ fn check_machine(machine: &Machine) -> anyhow::Result<()> {
         !machine.drives.is_empty(),
         "{name} has no drives: add --drive FOLDER for each mounted disk"
     );
-    for (at, one) in machine.drives.iter().enumerate() {
+    for (index, one) in machine.drives.iter().enumerate() {
         drive_folder(one).map_err(|it| anyhow!(it))?;
-        for other in &machine.drives[..at] {
+        for other in &machine.drives[..index] {
             ensure!(one != other, "{name} has the drive {one} twice");
             ensure!(
                 !Path::new(one).starts_with(other) && !Path::new(other).starts_with(one),

@@ -18,7 +18,7 @@ use super::secrets::{
 };
 use super::ssh::{Host, Installation, Ssh, SshArgs};
 use crate::admin::certs::CertsFolder;
-use crate::admin::certs::folder::{PRIVATE, make_folder, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, write_changed};
 use crate::cli::folder as folder_value;
 
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
         .parent()
         .filter(|it| *it != Path::new(""))
         .unwrap_or(Path::new("."));
-    make_folder(parent)?;
+    create_private_folder(parent)?;
     let staging = tempfile::TempDir::with_prefix_in(".holdfast-recover-", parent);
     let staging = staging.with_context(|| format!("can't write to {}", parent.display()))?;
     let folder = staging.path().join("folder");
@@ -108,11 +108,11 @@ fn collect(ssh: &Ssh, destination: &str) -> anyhow::Result<Vec<Source>> {
     let first = Source::read(&host, &installation, name);
     let first = first.with_context(|| format!("can't get the plan from {destination}"))?;
     let login = destination.rfind('@').map_or("", |at| &destination[..=at]);
-    let (mut sources, mut asked) = (vec![first], BTreeSet::from([name.clone()]));
+    let (mut sources, mut contacted) = (vec![first], BTreeSet::from([name.clone()]));
     loop {
         sources.sort_by_key(|it| std::cmp::Reverse(it.copy.history.len()));
         let mut machines = sources[0].copy.plan()?.machines.into_iter();
-        let Some(machine) = machines.find(|it| asked.insert(it.name.clone())) else {
+        let Some(machine) = machines.find(|it| contacted.insert(it.name.clone())) else {
             return Ok(sources);
         };
         let name = &machine.name;
@@ -153,7 +153,7 @@ fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
     );
     for (path, text) in files {
         let file = folder.join(path);
-        make_folder(file.parent().unwrap_or(folder))?;
+        create_private_folder(file.parent().unwrap_or(folder))?;
         write_changed(&file, &text, PRIVATE)?;
     }
     plan_copy::write_history(folder, &newest.history)?;

@@ -91,13 +91,13 @@ pub(super) fn check(machines: &[Machine]) -> anyhow::Result<()> {
                 .collect::<Vec<_>>()
                 .join(" and ")
         );
-        let (without, with): (Vec<_>, Vec<_>) =
+        let (zoneless, zoned): (Vec<_>, Vec<_>) =
             group.iter().partition(|it| it.zone == DEFAULT_ZONE);
-        if let (Some(without), Some(with)) = (without.first(), with.first()) {
+        if let (Some(zoneless), Some(zoned)) = (zoneless.first(), zoned.first()) {
             bail!(
                 "{} has a zone and {} has none: give a zone to every machine of a region or to none",
-                with.name,
-                without.name
+                zoned.name,
+                zoneless.name
             );
         }
     }
@@ -126,10 +126,10 @@ pub(super) fn layouts(
         );
         let given_for = |region| args.iter().rfind(|it| it.region.as_ref() == region);
         let given = given_for(Some(region)).or(given_for(None));
-        let kept = saved.filter(|it| it.regions().contains(&region));
+        let saved_plan = saved.filter(|it| it.regions().contains(&region));
         let layout = given
             .map(|it| it.layout)
-            .or(kept.map(|it| it.layout_in(region)));
+            .or(saved_plan.map(|it| it.layout_in(region)));
         let layout = layout.unwrap_or_else(|| topology.propose());
         ensure!(
             topology.fits(layout),

@@ -294,8 +294,8 @@ pub(super) fn next_steps(
             "  ssh -t {address} sudo {name}/install.sh --finish\n"
         ));
     }
-    for (at, machine) in appliers.iter().enumerate() {
-        let partial = if at + 1 < appliers.len() {
+    for (index, machine) in appliers.iter().enumerate() {
+        let partial = if index + 1 < appliers.len() {
             " --partial"
         } else {
             ""
@@ -330,10 +330,10 @@ pub(super) fn next_steps(
 fn appliers<'a>(plan: &'a Plan, changed: &[&Machine]) -> Vec<&'a Machine> {
     let mut regions = plan.regions();
     regions.sort_by_key(|it| **it != plan.region);
-    let machine_in = |(at, region)| {
+    let machine_in = |(index, region)| {
         let nodes = plan.nodes_in(region);
         let installed = nodes.iter().find(|it| changed.contains(it));
-        installed.or(nodes.first().filter(|_| at == 0)).copied()
+        installed.or(nodes.first().filter(|_| index == 0)).copied()
     };
     regions
         .into_iter()

@@ -14,7 +14,7 @@ use holdfast_sealing::MasterKey;
 use super::database::{self, DatabaseSecrets};
 use super::plan::{Plan, START_OVER};
 use crate::admin::certs::CertsFolder;
-use crate::admin::certs::folder::{PRIVATE, make_folder, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, read, write_changed};
 use crate::config::environment_file::assignments;
 
 pub(super) struct Secrets {
@@ -28,9 +28,9 @@ pub(super) struct Secrets {
 impl Secrets {
     /// `out` must have passed [`check_unused`].
     pub(super) fn create(out: &Path, plan: &Plan, url: Option<&str>) -> anyhow::Result<()> {
-        make_folder(out)?;
+        create_private_folder(out)?;
         crate::start::ignore_in_git(out);
-        CertsFolder::new(out.join(CERTS)).make_authority()?;
+        CertsFolder::new(out.join(CERTS)).create_authority()?;
         let url = match url {
             Some(url) => url.to_owned(),
             None => database::url(plan, &DatabaseSecrets::create(&out.join(DATABASE), plan)?),
@@ -82,7 +82,7 @@ impl Secrets {
     }
 
     /// Creates certificates for new database servers, and writes the planned servers into the URL.
-    pub(super) fn follow_servers(
+    pub(super) fn update_for_servers(
         &self,
         out: &Path,
         plan: &Plan,

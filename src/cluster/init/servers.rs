@@ -145,33 +145,37 @@ impl Plan {
 
 /// Sets `database` as `args` say, and otherwise changes as few machines as possible.
 pub(super) fn choose(machines: &mut [Machine], args: &[MachineArg]) -> anyhow::Result<()> {
-    let wish = |machine: &Machine| args.iter().find(|it| it.name == machine.name)?.database;
+    let requested_role =
+        |machine: &Machine| args.iter().find(|it| it.name == machine.name)?.database;
     for machine in machines.iter_mut() {
-        machine.database = wish(machine).unwrap_or(machine.database);
+        machine.database = requested_role(machine).unwrap_or(machine.database);
     }
     let mut sites: Vec<_> = machines.iter().map(|it| it.region.clone()).collect();
     sites.sort();
     sites.dedup();
     if sites.len() == 1 {
-        return fill_one_site(machines, |it| wish(it) != Some(false));
+        return fill_one_site(machines, |it| requested_role(it) != Some(false));
     }
     for site in sites {
-        let mut here: Vec<_> = machines.iter_mut().filter(|it| it.region == site).collect();
-        here.sort_by_key(|it| {
+        let mut at_site: Vec<_> = machines.iter_mut().filter(|it| it.region == site).collect();
+        at_site.sort_by_key(|it| {
             (
-                wish(it) != Some(true),
+                requested_role(it) != Some(true),
                 !it.database,
-                wish(it) == Some(false),
+                requested_role(it) == Some(false),
             )
         });
-        let wanted = here.iter().filter(|it| wish(it) == Some(true)).count();
+        let wanted = at_site
+            .iter()
+            .filter(|it| requested_role(it) == Some(true))
+            .count();
         ensure!(
-            wanted <= 1 && wish(here[0]) != Some(false),
+            wanted <= 1 && requested_role(at_site[0]) != Some(false),
             "{site} needs exactly one database server, so that each commit reaches another site: \
              add `,database` to one of its machines"
         );
-        for (at, machine) in here.into_iter().enumerate() {
-            machine.database = at == 0;
+        for (index, machine) in at_site.into_iter().enumerate() {
+            machine.database = index == 0;
         }
     }
     Ok(())
@@ -189,12 +193,12 @@ fn fill_one_site(
                 .filter(|it| it.database && it.zone == zone)
                 .count()
         };
-        let free =
-            (0..machines.len()).filter(|&at| !machines[at].database && is_allowed(&machines[at]));
-        let Some(at) = free.min_by_key(|&at| servers_in(&machines[at].zone)) else {
+        let free = (0..machines.len())
+            .filter(|&index| !machines[index].database && is_allowed(&machines[index]));
+        let Some(index) = free.min_by_key(|&index| servers_in(&machines[index].zone)) else {
             bail!("one region needs three database servers: add a machine, or omit `,no-database`");
         };
-        machines[at].database = true;
+        machines[index].database = true;
     }
     Ok(())
 }

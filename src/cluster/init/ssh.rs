@@ -194,8 +194,8 @@ impl Host<'_> {
     }
 
     /// Runs a `holdfast admin` command and parses its JSON output, regardless of the exit code.
-    pub(super) fn admin<T: DeserializeOwned>(&self, words: &[&str]) -> anyhow::Result<T> {
-        let output = self.capture(&[&["admin", "--json"], words].concat())?;
+    pub(super) fn admin<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<T> {
+        let output = self.capture(&[&["admin", "--json"], arguments].concat())?;
         let text = String::from_utf8_lossy(&output.stdout);
         let json = text.find('{').map_or("", |start| &text[start..]);
         serde_json::from_str(json)
@@ -225,8 +225,8 @@ impl Host<'_> {
         files: impl Read + Send,
         output: fn() -> Stdio,
     ) -> anyhow::Result<Output> {
-        let words: Vec<_> = action.iter().map(|it| shell_word(it)).collect();
-        let command = format!("{}bash -s -- {}", self.sudo, words.join(" "));
+        let arguments: Vec<_> = action.iter().map(|it| shell_word(it)).collect();
+        let command = format!("{}bash -s -- {}", self.sudo, arguments.join(" "));
         let input = self.password_line.as_bytes().chain(SCRIPT.as_bytes());
         self.call(&command, input.chain(files), output)
     }

@@ -29,7 +29,7 @@ const IN_POSTGRES: &str = "metadata postgresql";
 
 impl Marker {
     /// Returns the marker of a data folder.
-    pub(crate) fn of(root: &Path) -> Self {
+    pub(crate) fn in_folder(root: &Path) -> Self {
         Self(root.join("store"))
     }
 
@@ -53,11 +53,11 @@ impl Marker {
 
     /// Atomically records that the first start of `cluster` has finished.
     pub(crate) fn write(&self, cluster: ClusterId, in_postgres: bool) -> io::Result<()> {
-        let says = Some(MarkedStore {
+        let expected = Some(MarkedStore {
             cluster: Some(cluster),
             in_postgres,
         });
-        if self.read()? == says {
+        if self.read()? == expected {
             return Ok(());
         }
         let mut text = format!("cluster {cluster}\n");

@@ -34,7 +34,7 @@ pub(crate) async fn last_served(
 ) -> anyhow::Result<LastServed> {
     let recorded = metadata.setting(SETTING).await?;
     let recorded = recorded.filter(|path| !path.is_empty()).map(PathBuf::from);
-    let Some(last) = recorded.or_else(|| told_by_drives(data, known)) else {
+    let Some(last) = recorded.or_else(|| derive_from_drives(data, known)) else {
         return Ok(LastServed::Here);
     };
     Ok(if last == data.root() || same_folder(&last, data.root()) {
@@ -61,7 +61,7 @@ pub(crate) async fn remember(metadata: &Metadata, data_folder: &Path) -> anyhow:
 
 /// Derives the data folder from the recorded drives' paths. Returns `None` if it is this folder or
 /// can't be determined.
-fn told_by_drives(data: &DataFolder, known: &[Drive]) -> Option<PathBuf> {
+fn derive_from_drives(data: &DataFolder, known: &[Drive]) -> Option<PathBuf> {
     let own = data.drives();
     let paths = || known.iter().map(|drive| Path::new(&drive.path));
     if paths().any(|path| path.starts_with(&own)) {
@@ -71,7 +71,7 @@ fn told_by_drives(data: &DataFolder, known: &[Drive]) -> Option<PathBuf> {
         .filter_map(Path::parent)
         .filter(|folder| folder.ends_with(DRIVES))
         .filter_map(Path::parent)
-        .find(|root| is_there(root, database_file(root)))
+        .find(|root| may_exist(root, database_file(root)))
         .map(Path::to_owned)
 }
 
@@ -80,9 +80,9 @@ fn has_store(root: &Path, cluster: ClusterId, is_embedded: bool) -> bool {
     let needed = if is_embedded {
         database_file(root)
     } else {
-        Marker::of(root).path().to_owned()
+        Marker::in_folder(root).path().to_owned()
     };
-    if !is_there(root, needed) {
+    if !may_exist(root, needed) {
         return false;
     }
     // Another store may have been created at the old location. Unreadable drives are ignored.
@@ -95,10 +95,10 @@ fn has_store(root: &Path, cluster: ClusterId, is_embedded: bool) -> bool {
 
 /// Returns false only if the file is certainly absent. A file in an inaccessible folder or on an
 /// unresponsive disk counts as present.
-fn is_there(root: &Path, file: PathBuf) -> bool {
-    let gone = [ErrorKind::NotFound, ErrorKind::NotADirectory];
+fn may_exist(root: &Path, file: PathBuf) -> bool {
+    let absent = [ErrorKind::NotFound, ErrorKind::NotADirectory];
     match look(root, move || fs::symlink_metadata(file)) {
-        Ok(Err(error)) => !gone.contains(&error.kind()),
+        Ok(Err(error)) => !absent.contains(&error.kind()),
         Ok(Ok(_)) | Err(_) => true,
     }
 }

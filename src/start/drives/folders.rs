@@ -17,7 +17,7 @@ use rustix::fs::Access;
 use super::links;
 use crate::config::DEFAULT_DRIVES;
 use crate::start::data_folder::drive_folder;
-use crate::start::settings::Asked;
+use crate::start::settings::RequestedSettings;
 
 const SHARING_ADVICE: &str = "pass --shared-disk (storage_node.shared_disk = true)";
 
@@ -37,26 +37,28 @@ pub(crate) fn real_path(path: &Path) -> PathBuf {
 }
 
 /// Returns the real paths of the listed folders.
-pub(crate) fn listed(asked: &Asked) -> Vec<PathBuf> {
-    let folders = asked.folders.iter();
+pub(crate) fn listed(requested: &RequestedSettings) -> Vec<PathBuf> {
+    let folders = requested.folders.iter();
     folders.map(|folder| real_path(folder)).collect()
 }
 
 /// Checks the folders of a first start in the data folder `root`, and returns their number. Changes nothing.
-pub(crate) fn check(root: &Path, asked: &Asked) -> anyhow::Result<u16> {
+pub(crate) fn check(root: &Path, requested: &RequestedSettings) -> anyhow::Result<u16> {
     let root = real_path(root);
-    let mut folders = listed(asked);
+    let mut folders = listed(requested);
     if folders.is_empty() {
-        let count = asked.drives.unwrap_or_else(|| count_numbered(&root, asked));
+        let count = requested
+            .drives
+            .unwrap_or_else(|| count_numbered(&root, requested));
         folders = numbered(&root, count);
     } else {
-        check_listed(&root, asked, &folders)?;
+        check_listed(&root, requested, &folders)?;
     }
-    if !asked.shared_disk {
+    if !requested.shared_disk {
         let disks = folders.iter().map(|folder| disk_under(folder));
         let disks = disks.collect::<anyhow::Result<Vec<DiskId>>>()?;
         refuse_system_disk(&root, &folders, &disks)?;
-        if !asked.folders.is_empty() {
+        if !requested.folders.is_empty() {
             refuse_shared_disk(&folders, &disks)?;
         }
     }
@@ -72,7 +74,7 @@ pub(crate) fn numbered(root: &Path, count: u16) -> Vec<PathBuf> {
 
 /// Returns the number of drives: six, unless disks are mounted on numbered folders. In that case
 /// every numbered folder is meant to be a drive.
-fn count_numbered(root: &Path, asked: &Asked) -> u16 {
+fn count_numbered(root: &Path, requested: &RequestedSettings) -> u16 {
     let drives = root.join(DRIVES);
     let number_of = |path: &PathBuf| {
         let number = path.file_name()?.to_str()?.parse().ok()?;
@@ -83,15 +85,19 @@ fn count_numbered(root: &Path, asked: &Asked) -> u16 {
     let is_mounted = |&number: &u16| disk_of(&drive_folder(root, number)).ok() != own_disk;
     match numbers.iter().max() {
         Some(_) if !numbers.iter().any(is_mounted) => DEFAULT_DRIVES,
-        Some(&highest) if asked.shared_disk => highest.max(DEFAULT_DRIVES),
+        Some(&highest) if requested.shared_disk => highest.max(DEFAULT_DRIVES),
         Some(&highest) => highest,
         None => DEFAULT_DRIVES,
     }
 }
 
-fn check_listed(root: &Path, asked: &Asked, folders: &[PathBuf]) -> anyhow::Result<()> {
+fn check_listed(
+    root: &Path,
+    requested: &RequestedSettings,
+    folders: &[PathBuf],
+) -> anyhow::Result<()> {
     let count = u16::try_from(folders.len()).unwrap_or(u16::MAX);
-    if let Some(drives) = asked.drives.filter(|drives| *drives != count) {
+    if let Some(drives) = requested.drives.filter(|drives| *drives != count) {
         bail!(
             "--drives (cluster.drives) is {drives}, but the list of drive folders has {count}: leave \
              the number out"
@@ -101,7 +107,7 @@ fn check_listed(root: &Path, asked: &Asked, folders: &[PathBuf]) -> anyhow::Resu
     let defaults = numbered(root, count);
     let is_default = |folder: &PathBuf| defaults.iter().any(|it| same_folder(it, folder));
     let are_defaults = folders.iter().all(is_default);
-    for (index, (folder, typed)) in folders.iter().zip(&asked.folders).enumerate() {
+    for (index, (folder, typed)) in folders.iter().zip(&requested.folders).enumerate() {
         let name = typed.display();
         match fs::metadata(folder) {
             Ok(found) if found.is_dir() => {}
@@ -126,7 +132,7 @@ fn check_listed(root: &Path, asked: &Asked, folders: &[PathBuf]) -> anyhow::Resu
                 entry.display()
             );
         }
-        for (earlier, typed) in folders[..index].iter().zip(&asked.folders) {
+        for (earlier, typed) in folders[..index].iter().zip(&requested.folders) {
             let other = typed.display();
             if same_folder(earlier, folder) {
                 bail!("{other} and {name} are the same folder: list each drive once");
@@ -147,14 +153,14 @@ fn disk_under(path: &Path) -> anyhow::Result<DiskId> {
 
 /// Whether the data folder `root` is on the disk of some `drives`, but not of all. The system disk does not count: it holds the
 /// server's secrets in any case.
-pub(crate) fn is_on_one_of(root: &Path, drives: &[PathBuf]) -> bool {
+pub(crate) fn shares_disk_with_some_drives(root: &Path, drives: &[PathBuf]) -> bool {
     let disk_of = |path: &Path| disk_under(&real_path(path)).ok();
     let Some(own) = disk_of(root) else {
         return false;
     };
-    let is_beside = |path: &Path| disk_of(path).is_some_and(|it| it.shares_disk_with(&own));
-    let beside = drives.iter().filter(|it| is_beside(it)).count();
-    (1..drives.len()).contains(&beside) && !is_beside(Path::new("/"))
+    let is_on_same_disk = |path: &Path| disk_of(path).is_some_and(|it| it.shares_disk_with(&own));
+    let on_same_disk = drives.iter().filter(|it| is_on_same_disk(it)).count();
+    (1..drives.len()).contains(&on_same_disk) && !is_on_same_disk(Path::new("/"))
 }
 
 /// Rejects a mix of drives on the system disk and drives on other disks. Having all drives on one
@@ -169,13 +175,13 @@ fn refuse_system_disk(root: &Path, folders: &[PathBuf], disks: &[DiskId]) -> any
         (root.join(DRIVES), "the disk of the data folder"),
     ] {
         let refused = disk_under(&path)?;
-        let on_it = folders.iter().zip(disks).filter(|it| *it.1 == refused);
-        let on_it: Vec<&PathBuf> = on_it.map(|(folder, _)| folder).collect();
-        if !on_it.is_empty() {
+        let affected = folders.iter().zip(disks).filter(|it| *it.1 == refused);
+        let affected: Vec<&PathBuf> = affected.map(|(folder, _)| folder).collect();
+        if !affected.is_empty() {
             bail!(
                 "{} would be on {name}, unlike the other drives. Mount a disk there, or use fewer \
                  drives. To put a drive on {name} anyway, {SHARING_ADVICE}",
-                joined(on_it)
+                path_list(affected)
             );
         }
     }
@@ -233,7 +239,7 @@ pub(crate) fn warn_of_differences(listed: &[PathBuf], drives: &[FoundDrive]) {
             "not using {}: listed, but not among this store's drives. The list creates drives only at \
              the first start. Add each with `holdfast admin drive add FOLDER`, or remove it from the list. For a \
              new store on these folders, use another --data folder",
-            joined(unused)
+            path_list(unused)
         );
     }
     let unlisted: Vec<&PathBuf> = used.iter().filter(|it| !listed.contains(it)).collect();
@@ -241,12 +247,12 @@ pub(crate) fn warn_of_differences(listed: &[PathBuf], drives: &[FoundDrive]) {
         tracing::warn!(
             "still using {}: among this store's drives, but not listed. Add each to the list, or move its \
              data off with `holdfast admin drive drain FOLDER` and then remove the drive",
-            joined(unlisted)
+            path_list(unlisted)
         );
     }
 }
 
-fn joined(mut paths: Vec<&PathBuf>) -> String {
+fn path_list(mut paths: Vec<&PathBuf>) -> String {
     paths.sort();
     let names: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
     names.join(", ")

@@ -114,10 +114,10 @@ pub(crate) fn prune(data: &DataFolder, drives: &[FoundDrive]) {
 /// entries.
 pub(super) fn other_entry(root: &Path, folder: &Path) -> Option<PathBuf> {
     let mut entries = paths_in(&root.join(DRIVES)).into_iter();
-    entries.find(|entry| !is_ours(entry) && same_folder(entry, folder))
+    entries.find(|entry| !is_link_entry(entry) && same_folder(entry, folder))
 }
 
-fn is_ours(path: &Path) -> bool {
+fn is_link_entry(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     let number = name.and_then(|name| name.strip_prefix(PREFIX));
     number.is_some_and(|number| number.parse::<u32>().is_ok())
@@ -149,7 +149,9 @@ fn add(root: &Path, folder: &Path) -> anyhow::Result<()> {
 /// Each link with its target.
 fn links(root: &Path) -> Vec<(PathBuf, PathBuf)> {
     let drives = root.join(DRIVES);
-    let paths = paths_in(&drives).into_iter().filter(|path| is_ours(path));
+    let paths = paths_in(&drives)
+        .into_iter()
+        .filter(|path| is_link_entry(path));
     let with_target = |link: PathBuf| {
         let target = drives.join(fs::read_link(&link).ok()?);
         Some((link, target))

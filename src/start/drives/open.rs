@@ -10,13 +10,13 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::folders::FoundDrive;
 use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
 
-use crate::start::first_start::Fixed;
+use crate::start::first_start::FixedSettings;
 use crate::start::journal;
 
 /// Opens the drives. With an embedded database, also starts its journal on them.
 pub(crate) async fn open(
     metadata: &Metadata,
-    fixed: &Fixed,
+    fixed: &FixedSettings,
     drives: &[FoundDrive],
     config: &StoreConfig,
 ) -> anyhow::Result<Arc<LocalStore>> {
@@ -38,7 +38,7 @@ pub(crate) async fn open(
     read_classes(metadata, &store).await?;
     store.count_time();
     if metadata.is_embedded() {
-        journal::keep(metadata, &store, fixed.cluster).await?;
+        journal::start(metadata, &store, fixed.cluster).await?;
     } else {
         journal::end(metadata, &store, fixed.cluster).await?;
     }

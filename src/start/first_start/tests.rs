@@ -27,8 +27,8 @@ impl Store {
     }
 
     async fn open_at(root: &Path) -> Self {
-        let data = DataFolder::take(root).unwrap();
-        data.make_database_folder().unwrap();
+        let data = DataFolder::lock(root).unwrap();
+        data.create_database_folder().unwrap();
         let config = MetadataConfig::new(format!("sqlite:{}", data.database().display()));
         let region = Region::parse("us-east-1").unwrap();
         let metadata = Metadata::open(&config, region, Arc::new(SystemClock))
@@ -38,8 +38,11 @@ impl Store {
     }
 
     /// Runs the startup steps of `serve`.
-    async fn start(&self, asked: &Asked) -> anyhow::Result<(Fixed, Vec<FoundDrive>)> {
-        let fixed = settle(&self.metadata, &self.data, asked).await?;
+    async fn start(
+        &self,
+        requested: &RequestedSettings,
+    ) -> anyhow::Result<(FixedSettings, Vec<FoundDrive>)> {
+        let fixed = fix_settings(&self.metadata, &self.data, requested).await?;
         let (drives, changes) = drives(&self.metadata, &self.data, &fixed).await?;
         changes.record(&self.metadata, self.data.root()).await?;
         default_policy(&self.metadata, &fixed).await?;
@@ -51,18 +54,18 @@ impl Store {
     }
 }
 
-fn asked(layout: &str, drives: u16) -> Asked {
-    Asked {
+fn requested(layout: &str, drives: u16) -> RequestedSettings {
+    RequestedSettings {
         layout: Some(layout.parse().unwrap()),
         drives: Some(drives),
-        ..Asked::default()
+        ..RequestedSettings::default()
     }
 }
 
 /// Completes a first start with 2+1 on three drives.
-async fn finished(folder: &TempDir) -> (Fixed, Vec<FoundDrive>) {
+async fn finished(folder: &TempDir) -> (FixedSettings, Vec<FoundDrive>) {
     let store = Store::open(folder).await;
-    let started = store.start(&asked("2+1", 3)).await.unwrap();
+    let started = store.start(&requested("2+1", 3)).await.unwrap();
     store.close().await;
     started
 }
@@ -72,7 +75,7 @@ async fn a_first_start_makes_everything_and_the_next_takes_it() {
     let folder = TempDir::new().unwrap();
     let store = Store::open(&folder).await;
     refuse_lost_database(&store.data).unwrap();
-    let (fixed, drives) = store.start(&Asked::default()).await.unwrap();
+    let (fixed, drives) = store.start(&RequestedSettings::default()).await.unwrap();
     assert_eq!(fixed.layout, default_layout());
     assert_eq!(fixed.region.as_str(), "us-east-1");
     assert_eq!(drives.len(), 6);
@@ -97,7 +100,7 @@ async fn a_first_start_makes_everything_and_the_next_takes_it() {
     store.close().await;
 
     let store = Store::open(&folder).await;
-    let again = store.start(&Asked::default()).await.unwrap();
+    let again = store.start(&RequestedSettings::default()).await.unwrap();
     assert_eq!(again.0, fixed);
     assert_eq!(sorted(again.1), sorted(drives));
     store.close().await;
@@ -105,13 +108,15 @@ async fn a_first_start_makes_everything_and_the_next_takes_it() {
 
 #[tokio::test]
 async fn a_first_start_that_is_cut_after_any_step_is_completed_by_the_next() {
-    let wanted = asked("2+1", 3);
+    let wanted = requested("2+1", 3);
     for drives_formatted in 0..=3 {
         let folder = TempDir::new().unwrap();
         let store = Store::open(&folder).await;
-        let fixed = settle(&store.metadata, &store.data, &wanted).await.unwrap();
+        let fixed = fix_settings(&store.metadata, &store.data, &wanted)
+            .await
+            .unwrap();
         let formatted: Vec<FoundDrive> = (1..=drives_formatted)
-            .map(|number| form(&store.data.drive(number), fixed.cluster).unwrap())
+            .map(|number| format_or_reuse(&store.data.drive(number), fixed.cluster).unwrap())
             .collect();
         store.close().await;
 
@@ -137,8 +142,10 @@ async fn a_first_start_that_is_cut_after_any_step_is_completed_by_the_next() {
 async fn a_format_that_is_cut_half_way_is_completed() {
     let folder = TempDir::new().unwrap();
     let store = Store::open(&folder).await;
-    let wanted = asked("2+1", 3);
-    settle(&store.metadata, &store.data, &wanted).await.unwrap();
+    let wanted = requested("2+1", 3);
+    fix_settings(&store.metadata, &store.data, &wanted)
+        .await
+        .unwrap();
     // Formatting creates the folder and its subfolders first, and writes the identity last.
     fs::create_dir_all(store.data.drive(1).join("fragments")).unwrap();
     fs::create_dir_all(store.data.drive(2)).unwrap();
@@ -152,7 +159,7 @@ async fn a_cut_before_the_setting_leaves_nothing_that_counts() {
     let folder = TempDir::new().unwrap();
     Store::open(&folder).await.close().await;
     let store = Store::open(&folder).await;
-    let (fixed, _) = store.start(&asked("copies:2", 2)).await.unwrap();
+    let (fixed, _) = store.start(&requested("copies:2", 2)).await.unwrap();
     assert_eq!(fixed.drives, 2, "the second start decides");
     store.close().await;
 }
@@ -162,36 +169,36 @@ async fn other_settings_than_the_first_ones_are_refused() {
     let folder = TempDir::new().unwrap();
     finished(&folder).await;
     let store = Store::open(&folder).await;
-    for (asked, what) in [
-        (asked("4+2", 3), "layout 2+1"),
-        (asked("2+1", 4), "drives 3"),
+    for (requested, what) in [
+        (requested("4+2", 3), "layout 2+1"),
+        (requested("2+1", 4), "drives 3"),
         (
-            Asked {
+            RequestedSettings {
                 region: Some(Region::parse("eu-1").unwrap()),
-                ..Asked::default()
+                ..RequestedSettings::default()
             },
             "region us-east-1",
         ),
     ] {
-        let message = store.start(&asked).await.unwrap_err().to_string();
+        let message = store.start(&requested).await.unwrap_err().to_string();
         assert!(
             message.contains(what) && message.contains("fixed at first start"),
             "{message}"
         );
     }
-    store.start(&asked("2+1", 3)).await.unwrap();
+    store.start(&requested("2+1", 3)).await.unwrap();
     store.close().await;
 }
 
 #[test]
 fn too_few_drives_are_refused_before_anything_is_made() {
-    let message = plan(&asked("4+2", 5)).unwrap_err().to_string();
+    let message = plan(&requested("4+2", 5)).unwrap_err().to_string();
     assert!(message.contains("needs 6 or more drives"), "{message}");
     let layout = Some("8+3".parse().unwrap());
     assert!(
-        plan(&Asked {
+        plan(&RequestedSettings {
             layout,
-            ..Asked::default()
+            ..RequestedSettings::default()
         })
         .is_err(),
         "six is the default"
@@ -207,7 +214,7 @@ async fn an_emptied_drive_is_missing_and_never_formatted_again() {
     fs::remove_dir_all(&first[1].path).unwrap();
 
     let store = Store::open(&folder).await;
-    let (_, drives) = store.start(&Asked::default()).await.unwrap();
+    let (_, drives) = store.start(&RequestedSettings::default()).await.unwrap();
     assert_eq!(
         sorted(drives),
         sorted(first.clone()),
@@ -233,7 +240,7 @@ async fn drives_that_changed_places_are_found() {
     fs::rename(&first[1].path, &first[0].path).unwrap();
 
     let store = Store::open(&folder).await;
-    let (_, drives) = store.start(&Asked::default()).await.unwrap();
+    let (_, drives) = store.start(&RequestedSettings::default()).await.unwrap();
     let path_of = |id| {
         drives
             .iter()
@@ -256,7 +263,7 @@ async fn a_missing_drive_whose_folder_another_took_points_nowhere() {
     fs::rename(&first[1].path, &first[0].path).unwrap();
 
     let store = Store::open(&folder).await;
-    let (_, drives) = store.start(&Asked::default()).await.unwrap();
+    let (_, drives) = store.start(&RequestedSettings::default()).await.unwrap();
     let path_of = |id| {
         drives
             .iter()
@@ -283,7 +290,7 @@ async fn a_copied_drive_is_not_used_twice() {
     .unwrap();
 
     let store = Store::open(&folder).await;
-    let (_, drives) = store.start(&Asked::default()).await.unwrap();
+    let (_, drives) = store.start(&RequestedSettings::default()).await.unwrap();
     assert_eq!(
         sorted(drives),
         sorted(first.clone()),
@@ -292,7 +299,7 @@ async fn a_copied_drive_is_not_used_twice() {
 
     fs::rename(&first[0].path, first[0].path.with_file_name("09")).unwrap();
     let message = store
-        .start(&Asked::default())
+        .start(&RequestedSettings::default())
         .await
         .unwrap_err()
         .to_string();
@@ -304,7 +311,7 @@ async fn a_copied_drive_is_not_used_twice() {
 async fn a_store_that_is_not_mounted_is_not_made_anew() {
     let folder = TempDir::new().unwrap();
     let (fixed, _) = finished(&folder).await;
-    let data = DataFolder::take(&folder.path().join("data")).unwrap();
+    let data = DataFolder::lock(&folder.path().join("data")).unwrap();
     data.marker().write(fixed.cluster, false).unwrap();
     refuse_lost_database(&data).unwrap();
     // Simulate disks that are not mounted on these folders.
@@ -322,7 +329,7 @@ async fn a_store_that_is_not_mounted_is_not_made_anew() {
 async fn drives_without_their_database_are_refused_and_left_alone() {
     let folder = TempDir::new().unwrap();
     let (fixed, first) = finished(&folder).await;
-    let data = DataFolder::take(&folder.path().join("data")).unwrap();
+    let data = DataFolder::lock(&folder.path().join("data")).unwrap();
     fs::remove_dir_all(data.database().parent().unwrap()).unwrap();
     let message = refuse_lost_database(&data).unwrap_err().to_string();
     assert!(message.contains(&fixed.cluster.to_string()), "{message}");
@@ -333,7 +340,7 @@ async fn drives_without_their_database_are_refused_and_left_alone() {
     // An empty database that someone created does not know the cluster either.
     let store = Store::open(&folder).await;
     let message = store
-        .start(&Asked::default())
+        .start(&RequestedSettings::default())
         .await
         .unwrap_err()
         .to_string();
@@ -349,8 +356,10 @@ async fn drives_without_their_database_are_refused_and_left_alone() {
 async fn a_foreign_drive_or_somebodys_files_stop_a_first_start() {
     let folder = TempDir::new().unwrap();
     let store = Store::open(&folder).await;
-    let wanted = asked("copies:1", 1);
-    settle(&store.metadata, &store.data, &wanted).await.unwrap();
+    let wanted = requested("copies:1", 1);
+    fix_settings(&store.metadata, &store.data, &wanted)
+        .await
+        .unwrap();
     fs::create_dir_all(store.data.drive(1)).unwrap();
     let photo = store.data.drive(1).join("photo.jpg");
     fs::write(&photo, "x").unwrap();

@@ -19,7 +19,7 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 #[derive(Debug, Default)]
 pub(crate) struct MachineClock {
     /// The time and result of the last `timedatectl` call.
-    asked: Mutex<Option<(Instant, bool)>>,
+    last_query: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Clock for MachineClock {
@@ -34,40 +34,40 @@ impl Clock for MachineClock {
     fn is_synchronised(&self) -> bool {
         let kernel_ms = as_ms(clock_gettime(ClockId::Realtime));
         // The system reports on the kernel's time, and this process may see a different one.
-        kernel_ms.abs_diff(self.now_ms()) < SAME_MS
-            && (timesyncd_says_so(kernel_ms) || self.timedatectl_says_so())
+        kernel_ms.abs_diff(self.now_ms()) < TOLERANCE_MS
+            && (is_synchronised_by_timesyncd(kernel_ms) || self.is_synchronised_by_timedatectl())
     }
 }
 
 impl MachineClock {
-    fn timedatectl_says_so(&self) -> bool {
-        let mut asked = self.asked.lock();
-        if let Some((at, said)) = *asked
+    fn is_synchronised_by_timedatectl(&self) -> bool {
+        let mut last_query = self.last_query.lock();
+        if let Some((at, is_synchronised)) = *last_query
             && at.elapsed() < POLL_INTERVAL
         {
-            return said;
+            return is_synchronised;
         }
-        let said = Command::new("timedatectl")
+        let is_synchronised = Command::new("timedatectl")
             .args(["show", "--property=NTPSynchronized", "--value"])
             .stdin(Stdio::null())
             .stderr(Stdio::null())
             .output()
             .is_ok_and(|output| output.status.success() && output.stdout.trim_ascii() == b"yes");
-        *asked = Some((Instant::now(), said));
-        said
+        *last_query = Some((Instant::now(), is_synchronised));
+        is_synchronised
     }
 }
 
 /// Whether systemd-timesyncd has synchronised the clock within the last day. This is measured with
 /// the current clock, so a large jump since then makes the check fail.
-fn timesyncd_says_so(now_ms: u64) -> bool {
+fn is_synchronised_by_timesyncd(now_ms: u64) -> bool {
     let touched = fs::metadata(TIMESYNCD_FILE).and_then(|found| found.modified());
     let touched = touched
         .ok()
         .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
     touched.is_some_and(|at| {
         let at_ms = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
-        at_ms <= now_ms.saturating_add(SAME_MS) && now_ms.saturating_sub(at_ms) < DAY_MS
+        at_ms <= now_ms.saturating_add(TOLERANCE_MS) && now_ms.saturating_sub(at_ms) < DAY_MS
     })
 }
 
@@ -81,7 +81,7 @@ fn as_ms(time: Timespec) -> u64 {
 const TIMESYNCD_FILE: &str = "/run/systemd/timesync/synchronized";
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Two readings that differ by less than this count as the same time.
-const SAME_MS: u64 = 60 * 1000;
+const TOLERANCE_MS: u64 = 60 * 1000;
 /// How long a `timedatectl` result is cached, because each call spawns a process.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -96,6 +96,6 @@ mod tests {
         std::thread::sleep(Duration::from_millis(20));
         assert!(clock.steady_ms().unwrap() >= steady + 20);
         let kernel_ms = as_ms(clock_gettime(ClockId::Realtime));
-        assert!(kernel_ms.abs_diff(shown) < SAME_MS);
+        assert!(kernel_ms.abs_diff(shown) < TOLERANCE_MS);
     }
 }

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::cli::ServeArgs;
-use crate::start::first_start::{plan_cluster, settle_cluster};
-use crate::start::settings::Asked;
+use crate::start::first_start::{fix_cluster_settings, plan_cluster};
+use crate::start::settings::RequestedSettings;
 use crate::start::{Settings, prepare};
 
 /// A store that is served and moved, with the buckets created in it so far.
@@ -86,7 +86,7 @@ impl Store {
     /// steps.
     async fn relocate(&self, into: bool, steps: usize) -> (anyhow::Result<()>, Vec<Step>) {
         let done = std::sync::Mutex::new(Vec::new());
-        let told = |step| {
+        let on_step = |step| {
             let mut done = done.lock().unwrap();
             done.push(step);
             match done.len() {
@@ -94,12 +94,12 @@ impl Store {
                 _ => Ok(()),
             }
         };
-        let data = DataFolder::take(&self.data()).unwrap();
+        let data = DataFolder::lock(&self.data()).unwrap();
         let relocation = Relocation {
             data: &data,
             url: &self.url,
             rows: Rows::default(),
-            told: &told,
+            on_step: &on_step,
         };
         let ended = match into {
             true => relocation.to_postgres(None).await.map(drop),
@@ -143,7 +143,7 @@ async fn a_move_that_is_cut_anywhere_leaves_one_database_and_goes_on() {
             }
             cuts += 1;
             assert!(ended.is_err());
-            let in_postgres = done.contains(&Step::Chosen) == into;
+            let in_postgres = done.contains(&Step::Switched) == into;
             let refused = store.serve(!in_postgres).await.unwrap_err().to_string();
             assert!(refused.contains("is in"), "after {done:?}: {refused}");
             store.serve(in_postgres).await.unwrap();
@@ -214,8 +214,8 @@ async fn a_store_in_a_cluster_is_served_by_that_alone() {
     let mut store = Store::new(server, "cluster").await;
     let joins = async || {
         let metadata = open(&Database::Postgres(store.url.clone())).await?;
-        let asked = Asked::default();
-        let joined = settle_cluster(&metadata, &plan_cluster(&asked)?, &asked).await;
+        let requested = RequestedSettings::default();
+        let joined = fix_cluster_settings(&metadata, &plan_cluster(&requested)?, &requested).await;
         metadata.close().await;
         joined
     };
@@ -229,19 +229,19 @@ async fn a_store_in_a_cluster_is_served_by_that_alone() {
     let refused = joins().await.unwrap_err().to_string();
     assert!(refused.contains("--node NAME --zone ZONE"), "{refused}");
     let hand_over = async || {
-        let data = DataFolder::take(&store.data())?;
+        let data = DataFolder::lock(&store.data())?;
         let relocation = Relocation {
             data: &data,
             url: &store.url,
             rows: Rows::default(),
-            told: &|_| Ok(()),
+            on_step: &|_| Ok(()),
         };
         relocation.to_postgres(Some(node())).await
     };
-    let handed_over = hand_over().await.unwrap().unwrap();
-    assert_eq!(handed_over.drives.len(), 3);
-    assert!(handed_over.shared_disk);
-    assert_eq!(hand_over().await.unwrap(), Some(handed_over), "said again");
+    let new_cluster = hand_over().await.unwrap().unwrap();
+    assert_eq!(new_cluster.drives.len(), 3);
+    assert!(new_cluster.shared_disk);
+    assert_eq!(hand_over().await.unwrap(), Some(new_cluster), "said again");
     joins().await.unwrap();
     let refused = store.serve(true).await.unwrap_err().to_string();
     assert!(refused.contains("belongs to a cluster"), "{refused}");

@@ -9,7 +9,7 @@ use crate::support::xml::Element;
 const EVERYONE: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const ACLS_DISABLED: &str = "AccessControlListNotSupported";
 
-struct Stage {
+struct Fixture {
     server: Server,
     host: Client,
     guest: Client,
@@ -21,7 +21,7 @@ fn policies_blocks_ownership_and_acls_behave_as_at_aws() {
     let server = Server::start("acls");
     let key = server.admin_json(&["iam", "account", "create", "guest"]);
     let [id, secret] = ["access_key", "secret_key"].map(|half| key[half].as_str().unwrap());
-    let stage = Stage {
+    let stage = Fixture {
         host: server.client(),
         guest: Client::new(server.s3, id, secret),
         server,
@@ -37,8 +37,8 @@ fn policies_blocks_ownership_and_acls_behave_as_at_aws() {
 }
 
 /// s3cmd puts this ACL after each copy.
-fn the_owners_grant_clears_suspended_grants(stage: &Stage) {
-    let Stage { host, guest, .. } = stage;
+fn the_owners_grant_clears_suspended_grants(stage: &Fixture) {
+    let Fixture { host, guest, .. } = stage;
     create_with_acls(host, "paused");
     let acl = |path| on("PUT", path).flag("acl");
     host.expect(200, &canned(acl("paused"), "public-read-write"));
@@ -73,7 +73,7 @@ fn the_owners_grant_clears_suspended_grants(stage: &Stage) {
     );
 }
 
-fn webhooks_are_for_the_first_account(Stage { guest, .. }: &Stage) {
+fn webhooks_are_for_the_first_account(Fixture { guest, .. }: &Fixture) {
     guest.create_bucket("hooked");
     let put = |rules: &str| {
         let body = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");
@@ -88,7 +88,7 @@ fn webhooks_are_for_the_first_account(Stage { guest, .. }: &Stage) {
 }
 
 /// Every request of the `aws_s3_bucket` resource's read, with a response that the provider accepts.
-fn terraform_can_read_a_new_bucket(Stage { host, .. }: &Stage) {
+fn terraform_can_read_a_new_bucket(Fixture { host, .. }: &Fixture) {
     host.create_bucket("fresh");
     host.expect(200, &on("HEAD", "fresh"));
     for word in [
@@ -120,7 +120,7 @@ fn terraform_can_read_a_new_bucket(Stage { host, .. }: &Stage) {
     }
 }
 
-fn a_new_bucket_refuses_acls(Stage { host, .. }: &Stage) {
+fn a_new_bucket_refuses_acls(Fixture { host, .. }: &Fixture) {
     host.expect(200, &canned(on("PUT", "safe"), "private"));
     for acl in ["private", "bucket-owner-full-control"] {
         host.expect(200, &canned(on("PUT", "safe/k"), acl));
@@ -148,7 +148,7 @@ fn a_new_bucket_refuses_acls(Stage { host, .. }: &Stage) {
     }
 }
 
-fn a_public_policy_needs_the_block_lifted(stage: &Stage) {
+fn a_public_policy_needs_the_block_lifted(stage: &Fixture) {
     let host = &stage.host;
     host.create_bucket("site");
     host.put("site", "k", b"page");
@@ -175,7 +175,7 @@ fn a_public_policy_needs_the_block_lifted(stage: &Stage) {
     assert_eq!(stage.anonymous("site/k").status, 403);
 }
 
-fn every_write_takes_a_canned_acl(stage: &Stage) {
+fn every_write_takes_a_canned_acl(stage: &Fixture) {
     let host = &stage.host;
     create_with_acls(host, "open");
     let copy = |to| on("PUT", to).header("x-amz-copy-source", "/open/put");
@@ -204,7 +204,7 @@ fn every_write_takes_a_canned_acl(stage: &Stage) {
     assert_eq!(grants(host, "open/put"), ["holdfast FULL_CONTROL"]);
 }
 
-fn each_version_has_its_own_acl(stage: &Stage) {
+fn each_version_has_its_own_acl(stage: &Fixture) {
     let host = &stage.host;
     create_with_acls(host, "versions");
     let enable = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -238,7 +238,7 @@ fn each_version_has_its_own_acl(stage: &Stage) {
     }
 }
 
-fn ownership_decides_who_owns_an_upload(Stage { host, guest, .. }: &Stage) {
+fn ownership_decides_who_owns_an_upload(Fixture { host, guest, .. }: &Fixture) {
     create_with_acls(host, "inbox");
     let buckets = document(guest, &Call::new("GET", "/"));
     let guest_id = format!("id=\"{}\"", buckets.child("Owner").unwrap().text_of("ID"));
@@ -280,7 +280,7 @@ fn ownership_decides_who_owns_an_upload(Stage { host, guest, .. }: &Stage) {
     assert_eq!(grants(host, "inbox/a"), ["holdfast FULL_CONTROL"]);
 }
 
-impl Stage {
+impl Fixture {
     fn anonymous(&self, path: &str) -> Response {
         http::get(self.server.s3, &format!("/{path}")).unwrap()
     }

@@ -145,5 +145,5 @@ fn six_seconds_of_a_start_at_another_time_delete_nothing() {
         assert!(shifted.is_trusted(), "after {by}");
         assert_all_there(&client, &upload);
     }
-    shifted.server.end_whole(DEADLINE);
+    shifted.server.finish_and_verify(DEADLINE);
 }

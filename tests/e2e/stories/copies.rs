@@ -104,7 +104,7 @@ fn what_is_deleted_in_a_copy_stays_in_the_original() {
     assert_all_read(&original, &objects);
     let answer = original.client().get(BUCKET, "new");
     assert_eq!(answer.status, 404, "{}", answer.shown());
-    original.end_whole(DEADLINE);
+    original.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_copy_that_would_use_the_originals_drives_is_not_served() {
     }
     original.restart();
     assert_all_read(&original, &objects);
-    original.end_whole(DEADLINE);
+    original.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -148,5 +148,5 @@ fn a_link_to_a_drive_is_not_a_second_drive() {
     let drives = drives["drives"].as_array().unwrap();
     assert_eq!(drives.len(), 6, "{drives:#?}");
     assert!(drives.iter().all(|drive| drive["state"] == "online"));
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

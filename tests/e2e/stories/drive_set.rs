@@ -137,12 +137,12 @@ impl Story {
     /// Checks that every object reads back, redundancy is full, and a deep verification passes.
     fn end(mut self) {
         self.assert_all_read("at the end");
-        self.server.wait_until_whole(DEADLINE);
+        self.server.wait_until_intact(DEADLINE);
         self.wait("nothing is at risk any more", |story| {
             let status = story.server.admin_json(&["status"]);
             status["at_risk"]["at_risk"] == 0 && status["debts"] == 0
         });
-        self.server.end_whole(DEADLINE);
+        self.server.finish_and_verify(DEADLINE);
         self.server.restart();
         self.assert_all_read("after a restart");
         self.server.kill();
@@ -187,7 +187,7 @@ fn f12_a_drive_that_is_wiped_is_replaced_in_its_place_and_refilled() {
     let new = story.id_at(&folder);
     assert_ne!(new, old);
     story.put("after", 1);
-    story.server.wait_until_whole(DEADLINE);
+    story.server.wait_until_intact(DEADLINE);
     assert!(data_files(&folder).len() > 5, "it was refilled");
     story.end();
 }
@@ -223,7 +223,7 @@ fn f13_two_drives_that_change_places_are_followed_and_nothing_moves() {
         story.put(&format!("swapped, restarts {restarts}"), 1);
         story.assert_all_read("swapped");
     }
-    story.server.wait_until_whole(DEADLINE);
+    story.server.wait_until_intact(DEADLINE);
     let repair = story.server.admin_json(&["repair", "status"]);
     assert_eq!(
         repair["repaired_fragments"], 0,
@@ -249,7 +249,7 @@ fn a_drive_that_comes_back_stale_is_brought_to_what_the_metadata_says() {
             .expect(204, &Call::object("DELETE", BUCKET, &key));
     }
     story.put("meanwhile", 2);
-    story.server.wait_until_whole(DEADLINE);
+    story.server.wait_until_intact(DEADLINE);
     // The drive returns with some of its fragments missing.
     let mut files = data_files(&away);
     files.retain(|path| path.to_string_lossy().contains("/fragments/"));
@@ -493,7 +493,7 @@ fn a_repair_is_killed_again_and_again_and_comes_to_its_end() {
     story
         .server
         .admin_does(&["worker", "pace", "repair", "100"]);
-    story.server.wait_until_whole(DEADLINE);
+    story.server.wait_until_intact(DEADLINE);
     story.end();
 }
 
@@ -557,7 +557,7 @@ fn workers_are_listed_paced_paused_and_resumed() {
     story.server.admin_does(&["repair", "run"]);
     let watched = story.server.admin_does(&["repair", "status", "--watch"]);
     assert!(watched.contains("nothing to repair"), "{watched}");
-    story.server.wait_until_whole(DEADLINE);
+    story.server.wait_until_intact(DEADLINE);
     let page = story.server.admin_get("/metrics").unwrap();
     let text = String::from_utf8(page.body).unwrap();
     for metric in [

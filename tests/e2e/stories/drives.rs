@@ -21,7 +21,7 @@ const DRIVES: usize = 6;
 const RETURN_DEADLINE: Duration = Duration::from_secs(60);
 
 /// How long repair may take to restore all missing fragments.
-const WHOLE_DEADLINE: Duration = Duration::from_secs(120);
+const REPAIR_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Objects of every kind of layout: empty, packed copies, one short stripe, several, and parts.
 struct Objects {
@@ -72,7 +72,7 @@ fn any_two_drives_can_be_taken_away_while_it_serves() {
     let objects = Objects::put(&client);
     for first in 1..=DRIVES {
         for second in first + 1..=DRIVES {
-            take_away(&server, &[first, second]);
+            remove_drives(&server, &[first, second]);
             objects.assert_all_read(&client, &format!("without {first} and {second}"));
             bring_back(&server, &[first, second]);
             // Wait until the server sees them again. Otherwise removing the next two would leave
@@ -82,7 +82,7 @@ fn any_two_drives_can_be_taken_away_while_it_serves() {
     }
     await_writes(&mut server, &client);
     objects.assert_all_read(&client, "after all came back");
-    server.end_whole(WHOLE_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 #[test]
@@ -92,13 +92,13 @@ fn writes_need_five_drives_and_resume_when_they_return() {
     let client = server.client();
     let mut objects = Objects::put(&client);
     let big = Random::new(5).bytes(2_000_000);
-    take_away(&server, &[2]);
+    remove_drives(&server, &[2]);
     for number in 0..4 {
         let key = format!("five/{number}");
         client.put(BUCKET, &key, &big);
         objects.bodies.push((key, big.clone()));
     }
-    take_away(&server, &[5]);
+    remove_drives(&server, &[5]);
     for number in 0..4 {
         let call = Call::object("PUT", BUCKET, &format!("four/{number}")).body(&big);
         let answer = client.expect(503, &call);
@@ -115,7 +115,7 @@ fn writes_need_five_drives_and_resume_when_they_return() {
     bring_back(&server, &[5, 2]);
     await_writes(&mut server, &client);
     objects.assert_all_read(&client, "with all drives again");
-    server.end_whole(WHOLE_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 #[test]
@@ -125,21 +125,21 @@ fn it_starts_without_two_drives_and_finds_them_when_they_are_swapped() {
     let client = server.client();
     let objects = Objects::put(&client);
     assert!(server.stop(), "it stops well");
-    take_away(&server, &[1, 6]);
+    remove_drives(&server, &[1, 6]);
     server.restart_degraded();
     objects.assert_all_read(&client, "started without 1 and 6");
     server.kill();
     // The drives return swapped. A drive is identified by its identity file, not its path.
-    fs::rename(away(&server, 1), server.drive(6)).unwrap();
-    fs::rename(away(&server, 6), server.drive(1)).unwrap();
+    fs::rename(removed_path(&server, 1), server.drive(6)).unwrap();
+    fs::rename(removed_path(&server, 6), server.drive(1)).unwrap();
     server.restart();
     objects.assert_all_read(&client, "with 1 and 6 swapped");
     await_writes(&mut server, &client);
-    take_away(&server, &[2, 3]);
+    remove_drives(&server, &[2, 3]);
     objects.assert_all_read(&client, "swapped, and without 2 and 3");
     bring_back(&server, &[2, 3]);
     await_drives(&mut server);
-    server.end_whole(WHOLE_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn two_wiped_drives_lose_nothing() {
             replace(&mut server, &folder);
         }
         await_drives(&mut server);
-        server.end_whole(WHOLE_DEADLINE);
+        server.finish_and_verify(REPAIR_DEADLINE);
     }
 }
 
@@ -237,8 +237,8 @@ fn flipped_bits_on_two_drives_change_no_byte() {
     server.kill();
     server.restart_degraded();
     objects.assert_all_read(&client, "with flipped bits, after a restart");
-    server.wait_until_every_byte_is_whole(WHOLE_DEADLINE);
-    server.end_whole(WHOLE_DEADLINE);
+    server.wait_until_every_byte_is_whole(REPAIR_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 #[test]
@@ -274,8 +274,8 @@ fn truncated_and_misplaced_fragments_are_not_believed() {
     }
     server.restart_degraded();
     objects.assert_all_read(&client, "2 truncated, 5 shuffled");
-    server.wait_until_every_byte_is_whole(WHOLE_DEADLINE);
-    server.end_whole(WHOLE_DEADLINE);
+    server.wait_until_every_byte_is_whole(REPAIR_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn two_read_only_drives_are_read_and_not_written() {
     client.expect(503, &call);
     objects.assert_all_read(&client, "3 and 4 known to be read-only");
     // Fragments on read-only drives still count, so two other drives may fail.
-    take_away(&server, &[1, 2]);
+    remove_drives(&server, &[1, 2]);
     objects.assert_all_read(&client, "3 and 4 read-only, 1 and 2 away");
     bring_back(&server, &[1, 2]);
     server.kill();
@@ -307,7 +307,7 @@ fn two_read_only_drives_are_read_and_not_written() {
     server.restart();
     await_writes(&mut server, &client);
     objects.assert_all_read(&client, "writable again");
-    server.end_whole(WHOLE_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn a_full_drive_is_passed_over() {
     // Once the drive has free space again, its missing fragments are rebuilt.
     mounts.remount("size=2g");
     await_drives(&mut server);
-    server.end_whole(WHOLE_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 #[test]
@@ -371,7 +371,7 @@ fn f15_a_drive_without_inodes_counts_as_full_until_it_has_some() {
         let answer = client.get(BUCKET, &format!("inodes/{number}"));
         assert!(answer.body == body, "object {number} reads back");
     }
-    server.end_whole(WHOLE_DEADLINE);
+    server.finish_and_verify(REPAIR_DEADLINE);
 }
 
 /// Drives on separate file systems, so that they can be filled or made read-only.
@@ -430,19 +430,19 @@ impl Drop for Mounts {
     }
 }
 
-fn away(server: &Server, drive: usize) -> PathBuf {
+fn removed_path(server: &Server, drive: usize) -> PathBuf {
     server.drive(drive).with_extension("away")
 }
 
-fn take_away(server: &Server, drives: &[usize]) {
+fn remove_drives(server: &Server, drives: &[usize]) {
     for drive in drives {
-        fs::rename(server.drive(*drive), away(server, *drive)).unwrap();
+        fs::rename(server.drive(*drive), removed_path(server, *drive)).unwrap();
     }
 }
 
 fn bring_back(server: &Server, drives: &[usize]) {
     for drive in drives {
-        fs::rename(away(server, *drive), server.drive(*drive)).unwrap();
+        fs::rename(removed_path(server, *drive), server.drive(*drive)).unwrap();
     }
 }
 

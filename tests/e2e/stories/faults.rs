@@ -178,7 +178,7 @@ fn a_failed_sync(name: &str, fault: &str) {
     server.kill();
     server.restart();
     objects.assert_all_read(&client);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn f10_a_drive_that_fills_up_in_mid_write_is_passed_over_until_there_is_room() {
     });
     objects.put(&client, "after");
     objects.assert_all_read(&client);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 /// Limits a running process to `handles` open files. Returns whether that works on this machine.
@@ -290,7 +290,7 @@ fn f15_a_process_without_file_handles_refuses_and_condemns_no_drive() {
     }
     objects.put(&client, "after");
     objects.assert_all_read(&client);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -334,7 +334,7 @@ fn f11_a_drive_that_is_unmounted_under_us_is_missing_and_nothing_is_written_in_i
         state_of(server, 3) == "online"
     });
     objects.assert_all_read(&client);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
     unmount();
 }
 
@@ -374,5 +374,5 @@ fn f16_a_process_that_stood_still_goes_on_without_a_mistake() {
     });
     objects.put(&client, "after");
     objects.assert_all_read(&client);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

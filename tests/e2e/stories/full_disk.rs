@@ -55,7 +55,7 @@ impl Drop for SmallDisk {
     }
 }
 
-fn says_full(text: &str, disk: &Path) -> bool {
+fn reports_full_disk(text: &str, disk: &Path) -> bool {
     text.contains(&format!("the file system at {} is full", disk.display()))
 }
 
@@ -86,13 +86,13 @@ fn f10_a_full_disk_of_the_database_stops_no_reads_and_is_called_so() {
     let writes = ready("/readyz?writes");
     let said = String::from_utf8_lossy(&writes.body).into_owned();
     assert_eq!(writes.status, 503, "{said}");
-    assert!(says_full(&said, &disk.0), "{said}");
-    assert!(says_full(&server.log(), &disk.0));
+    assert!(reports_full_disk(&said, &disk.0), "{said}");
+    assert!(reports_full_disk(&server.log(), &disk.0));
 
     // A start does not mistake the full disk for damage.
     server.kill();
     let said = server.start_refused();
-    assert!(says_full(&said, &disk.0), "{said}");
+    assert!(reports_full_disk(&said, &disk.0), "{said}");
     assert!(!said.contains("damaged ("), "{said}");
     assert!(!said.contains("--restore-from-drives"), "{said}");
 
@@ -112,7 +112,7 @@ fn f10_a_full_disk_of_the_database_stops_no_reads_and_is_called_so() {
     });
     client.put(BUCKET, "at last", &body);
     assert!(client.get(BUCKET, "after").body == body);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn f10_a_full_disk_of_the_database_can_be_emptied_by_deletes() {
     server.wait_until("writes are taken again", DEADLINE, |_| {
         put("after").status == 200
     });
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 /// Deleted data is normally kept for an hour, but is freed sooner when the store is full.

@@ -189,5 +189,5 @@ fn f14_a_drive_that_hangs_is_worked_around_until_it_answers() {
     drop(frozen);
     wait_for_state(&mut server, 3, "online");
     objects.assert_all_read(&client);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

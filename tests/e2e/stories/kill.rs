@@ -87,13 +87,13 @@ impl History {
 #[test]
 #[ignore = "long: use tests/run"]
 fn what_was_acknowledged_survives_kill_9() {
-    tell("kill", |_, _| {});
+    run_rounds("kill", |_, _| {});
 }
 
 /// Also deletes the database with its WAL, and the journal on as many drives as may be lost.
 #[test]
 fn what_was_acknowledged_survives_kill_9_and_the_loss_of_the_database() {
-    tell("kill-database", |server, round| {
+    run_rounds("kill-database", |server, round| {
         fs::remove_dir_all(server.data().join("metadata")).unwrap();
         for lost in [round, round + 1 + round % 5] {
             let journal = server.drive(lost as usize % 6 + 1).join("metadata");
@@ -104,7 +104,7 @@ fn what_was_acknowledged_survives_kill_9_and_the_loss_of_the_database() {
 
 /// For many rounds, kills the server under load, calls `wreck` to do more damage, restarts and
 /// checks.
-fn tell(name: &str, wreck: impl Fn(&Server, u64)) {
+fn run_rounds(name: &str, wreck: impl Fn(&Server, u64)) {
     let rounds = std::env::var("HOLDFAST_KILL_ROUNDS").map_or(ROUNDS, |n| n.parse().unwrap());
     let mut server = Server::start(name);
     let client = server.client();
@@ -141,7 +141,7 @@ fn tell(name: &str, wreck: impl Fn(&Server, u64)) {
             attempts.len() - acknowledged
         );
     }
-    server.end_whole(Duration::from_secs(120));
+    server.finish_and_verify(Duration::from_secs(120));
 }
 
 fn enable_versioning(client: &Client) {
@@ -264,7 +264,7 @@ fn body_of(writer: u64, number: u64, len: usize) -> Vec<u8> {
     [head.as_bytes(), &bytes].concat()
 }
 
-fn assert_whole(body: &[u8], key: &str) {
+fn assert_body_intact(body: &[u8], key: &str) {
     let end = body.iter().position(|b| *b == b'\n');
     let end = end.unwrap_or_else(|| panic!("{key}: a body has no head"));
     let head = std::str::from_utf8(&body[..end]).unwrap();
@@ -287,7 +287,7 @@ fn check_round(client: &Client, attempts: &[Attempt]) {
         let answer = client.get(BUCKET, key);
         let body = match answer.status {
             200 => {
-                assert_whole(&answer.body, key);
+                assert_body_intact(&answer.body, key);
                 found.insert((*key).to_owned(), (answer.body.len() as u64, answer.etag()));
                 Some(sha256_hex(&answer.body))
             }
@@ -302,7 +302,7 @@ fn check_round(client: &Client, attempts: &[Attempt]) {
 fn check_version(client: &Client, attempt: &Attempt, version: &str) {
     let call = Call::object("GET", VERSIONED, &attempt.key).query("versionId", version);
     let answer = client.expect(200, &call);
-    assert_whole(&answer.body, &attempt.key);
+    assert_body_intact(&answer.body, &attempt.key);
     assert_eq!(
         Some(sha256_hex(&answer.body)),
         attempt.body,

@@ -102,7 +102,7 @@ fn it_goes_on_when_connections_break_and_when_the_database_is_back() {
         assert_eq!(answer.status, 200, "{key}: {}", answer.shown());
         assert!(answer.body == *body, "{key} has other bytes");
     }
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 /// The server reads its region from the metadata, and then reopens the database for that region.
@@ -191,7 +191,7 @@ fn a_store_of_the_first_release_moves_to_postgres_and_back_whole() {
     );
     let status = server.admin_json(&["status"]);
     assert!(status["reconcile_pending_since_ms"].is_null(), "{status:#}");
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -216,5 +216,5 @@ fn a_backup_is_restored_into_postgres() {
     server.client().put(BUCKET, "later", &body);
     server.admin_does(&["metadata", "reconcile"]);
     server.admin_does(&["metadata", "reconcile", "--confirm"]);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

@@ -42,13 +42,13 @@ for folder in folders:
 
 /// The expected state of a key after its last change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum ExpectedState {
     There,
     Gone,
     Unknown,
 }
 
-type Ledger = BTreeMap<String, Told>;
+type Ledger = BTreeMap<String, ExpectedState>;
 
 /// The data folder and each drive on a file system of its own.
 struct Disks {
@@ -136,19 +136,19 @@ fn write(client: &Client, first: u64, told: &Mutex<Ledger>, stopped: &AtomicBool
     let note = |key: &str, what| told.lock().unwrap().insert(key.to_owned(), what);
     for number in (first..).step_by(WRITERS as usize).take(MOST_WRITES) {
         let key = format!("object/{number}");
-        note(&key, Told::Unknown);
+        note(&key, ExpectedState::Unknown);
         let call = Call::object("PUT", BUCKET, &key).body(&body_of(&key));
         match client.try_send(&call) {
-            Ok(answer) if answer.status == 200 => note(&key, Told::There),
+            Ok(answer) if answer.status == 200 => note(&key, ExpectedState::There),
             _ if stopped.load(Ordering::SeqCst) => return,
             other => panic!("{key}: {:?}", other.map(|answer| answer.shown())),
         };
         let old = number.checked_sub(3 * WRITERS).filter(|old| *old >= first);
         if let Some(old) = old.filter(|_| ((number - first) / WRITERS).is_multiple_of(4)) {
             let key = format!("object/{old}");
-            note(&key, Told::Unknown);
+            note(&key, ExpectedState::Unknown);
             match client.try_send(&Call::object("DELETE", BUCKET, &key)) {
-                Ok(answer) if answer.status == 204 => note(&key, Told::Gone),
+                Ok(answer) if answer.status == 204 => note(&key, ExpectedState::Gone),
                 _ if stopped.load(Ordering::SeqCst) => return,
                 other => panic!("{key}: {:?}", other.map(|answer| answer.shown())),
             };
@@ -160,7 +160,11 @@ fn write(client: &Client, first: u64, told: &Mutex<Ledger>, stopped: &AtomicBool
 fn write_and_cut(server: &mut Server, disks: &Disks, round: u64, ledger: &mut Ledger) {
     let client = server.client();
     let (told, stopped) = (Mutex::new(std::mem::take(ledger)), AtomicBool::new(false));
-    let sure = |told: &Ledger| told.values().filter(|t| **t != Told::Unknown).count();
+    let sure = |told: &Ledger| {
+        told.values()
+            .filter(|t| **t != ExpectedState::Unknown)
+            .count()
+    };
     let goal = sure(&told.lock().unwrap()) + 20 + 7 * round as usize;
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
@@ -180,15 +184,19 @@ fn write_and_cut(server: &mut Server, disks: &Disks, round: u64, ledger: &mut Le
 }
 
 /// Checks each object against the ledger, and records its actual state for later rounds.
-fn assert_told(client: &Client, ledger: &mut Ledger, round: u64) {
+fn assert_matches_ledger(client: &Client, ledger: &mut Ledger, round: u64) {
     for (key, told) in ledger {
         let answer = client.get(BUCKET, key);
         let found = answer.status == 200;
         assert!(found || answer.status == 404, "{key}: {}", answer.shown());
         assert!(!found || answer.body == body_of(key), "{key} is torn");
-        let now = if found { Told::There } else { Told::Gone };
+        let now = if found {
+            ExpectedState::There
+        } else {
+            ExpectedState::Gone
+        };
         assert!(
-            *told == Told::Unknown || *told == now,
+            *told == ExpectedState::Unknown || *told == now,
             "round {round}: {key} was {told:?} and is {now:?}"
         );
         *told = now;
@@ -223,8 +231,8 @@ fn f3_the_power_of_all_disks_is_cut_at_once_and_nothing_acknowledged_is_lost() {
         write_and_cut(&mut server, &disks, round, &mut ledger);
         disks.mount_again();
         server.restart();
-        assert_told(&server.client(), &mut ledger, round);
+        assert_matches_ledger(&server.client(), &mut ledger, round);
     }
     println!("{rounds} power cuts, {} objects", ledger.len());
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

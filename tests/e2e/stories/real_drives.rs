@@ -22,9 +22,9 @@ const SHUT_DOWN: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
 /// A mount point, which is unmounted at the end.
-struct Bay(PathBuf);
+struct MountPoint(PathBuf);
 
-impl Bay {
+impl MountPoint {
     fn at(folder: PathBuf) -> Self {
         fs::create_dir_all(&folder).unwrap();
         Self(folder)
@@ -43,7 +43,7 @@ impl Bay {
     }
 }
 
-impl Drop for Bay {
+impl Drop for MountPoint {
     fn drop(&mut self) {
         run("umount", &["-l", self.path()]);
     }
@@ -98,7 +98,7 @@ fn await_cause(server: &mut Server, folder: &Path, text: &str) -> String {
 }
 
 /// Replaces the drive `old` with the disk that is now in its bay, and removes it.
-fn replace(server: &mut Server, bay: &Bay, old: &Value) {
+fn replace(server: &mut Server, bay: &MountPoint, old: &Value) {
     let (id, node) = (old["id"].as_str().unwrap(), one_drive(server).1);
     let added = server.admin_json(&[&["drive", "replace", id, bay.path()], node].concat());
     assert_ne!(added["drive"], id);
@@ -109,7 +109,7 @@ fn replace(server: &mut Server, bay: &Bay, old: &Value) {
 }
 
 fn replace_a_swapped_disk_and_a_dead_one(mut server: Server) {
-    let bay = Bay::at(one_drive(&mut server).0);
+    let bay = MountPoint::at(one_drive(&mut server).0);
     let disks = ["first", "second", "third"].map(|name| new_disk(&server, name));
     if !bay.mount(&["-o", "loop", &disks[0]]) {
         return println!("skipped: it needs root, loop devices and mkfs.ext4");
@@ -161,7 +161,7 @@ fn replace_a_swapped_disk_and_a_dead_one(mut server: Server) {
     for key in 0..stored {
         assert!(client.get(BUCKET, &key.to_string()).body == body);
     }
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_dead_disk_is_replaced_on_a_node() {
 #[ignore = "long: use tests/run"]
 fn the_status_of_a_cluster_knows_the_inodes_and_reserves_of_its_nodes() {
     let mut server = Server::prepare("node-inodes").in_cluster();
-    let bay = Bay::at(one_drive(&mut server).0);
+    let bay = MountPoint::at(one_drive(&mut server).0);
     if !bay.mount_tmpfs("size=100m,nr_inodes=1000") {
         return println!("skipped: it needs root and may mount tmpfs");
     }
@@ -218,7 +218,7 @@ fn the_status_of_a_cluster_knows_the_inodes_and_reserves_of_its_nodes() {
 #[ignore = "long: use tests/run"]
 fn unequal_drives_take_the_usable_space_of_the_status() {
     let server = Server::prepare("unequal-drives").with_layout("3", "copies:2");
-    let bays = [1, 2, 3].map(|number| Bay::at(server.drive(number)));
+    let bays = [1, 2, 3].map(|number| MountPoint::at(server.drive(number)));
     // 200, 100 and 100 MiB above the default reserve.
     let mut sizes = bays.iter().zip(["size=1224m", "size=1124m", "size=1124m"]);
     if !sizes.all(|(bay, size)| bay.mount_tmpfs(size)) {

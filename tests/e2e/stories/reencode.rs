@@ -78,16 +78,16 @@ fn wait_for_end(server: &mut Server) -> Value {
 
 /// An object as a client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Seen {
+struct ObjectView {
     etag: String,
     last_modified: String,
     version: Option<String>,
 }
 
-fn seen(client: &Client, key: &str) -> Seen {
+fn object_view(client: &Client, key: &str) -> ObjectView {
     let head = client.expect(200, &Call::object("HEAD", BUCKET, key));
     let header = |name: &str| head.header(name).map(str::to_owned);
-    Seen {
+    ObjectView {
         etag: header("etag").expect("an object has an ETag"),
         last_modified: header("last-modified").expect("an object has a time"),
         version: header("x-amz-version-id"),
@@ -95,7 +95,7 @@ fn seen(client: &Client, key: &str) -> Seen {
 }
 
 struct Store {
-    objects: BTreeMap<String, (Vec<u8>, Seen)>,
+    objects: BTreeMap<String, (Vec<u8>, ObjectView)>,
 }
 
 impl Store {
@@ -126,8 +126,8 @@ impl Store {
         let objects = bodies
             .into_iter()
             .map(|(key, body)| {
-                let seen = seen(client, &key);
-                (key, (body, seen))
+                let object_view = object_view(client, &key);
+                (key, (body, object_view))
             })
             .collect();
         Self { objects }
@@ -138,7 +138,7 @@ impl Store {
             let answer = client.get(BUCKET, key);
             assert_eq!(answer.status, 200, "{when}: {key}: {}", answer.shown());
             assert!(answer.body == *body, "{when}: {key} has other bytes");
-            assert_eq!(seen(client, key), *before, "{when}: {key}");
+            assert_eq!(object_view(client, key), *before, "{when}: {key}");
         }
     }
 }
@@ -220,7 +220,7 @@ fn copies_to_4_2_to_8_3_and_back_under_load_and_kill_9() {
     done(&server, "policy create films --copies 3");
     done(&server, &format!("bucket create {BUCKET} --policy films"));
     let store = Store::fill(&client);
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
     let files_at_first = fragment_files(&server, 12);
     assert!(files_at_first > 0);
 
@@ -285,7 +285,7 @@ fn copies_to_4_2_to_8_3_and_back_under_load_and_kill_9() {
         fragment_files(server, 12) == files_at_first
     });
     store.check(&client, "at the end");
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 struct StopOnDrop<'a>(&'a AtomicBool);
@@ -341,7 +341,7 @@ fn a_re_encode_is_paused_kept_over_a_restart_resumed_and_cancelled() {
     store.check(&client, "after all");
     let table = done(&server, "bucket reencode status");
     assert!(table.contains(BUCKET) && table.contains("done"), "{table}");
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]

@@ -32,7 +32,7 @@ const SHORT_PERIODS: &str = "[worker]\ngarbage_grace_seconds = 1\ninventory_peri
 
 /// Where a round's backup is restored from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum From {
+enum BackupSource {
     /// A file.
     File,
     /// A bucket of the store itself, after its database and journal were lost.
@@ -52,11 +52,11 @@ fn f57_an_older_backup_restored_under_load_loses_nothing_that_it_knew() {
     }
     encrypt_by_default(&client, BACKUPS);
     for (round, from, writes) in [
-        (0, From::File, 20),
-        (1, From::Bucket, 60),
-        (2, From::File, 5),
+        (0, BackupSource::File, 20),
+        (1, BackupSource::Bucket, 60),
+        (2, BackupSource::File, 5),
     ] {
-        tell(&mut server, round, from, writes);
+        run_round(&mut server, round, from, writes);
     }
     server.wait_until("the journal is whole", DEADLINE, |server| {
         let journal = &server.admin_json(&["status"])["journal"];
@@ -66,11 +66,11 @@ fn f57_an_older_backup_restored_under_load_loses_nothing_that_it_knew() {
     assert_eq!(server.metric("holdfast_journal_holders_wanted"), 3);
     assert_eq!(server.metric("holdfast_journal_stopped"), 0);
     assert!(server.metric("holdfast_journal_term") > 0);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 /// Runs one round: a backup, `writes` further writes, a kill, and the restore.
-fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
+fn run_round(server: &mut Server, round: u64, from: BackupSource, writes: u64) {
     let client = server.client().persisting();
     let when = format!("round {round}, from {from:?}");
     let mut random = Random::new(100 + round);
@@ -85,7 +85,7 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
             let (client, written, stop) = (&client, &written, &stop);
             scope.spawn(move || write_until(client, round * 10 + writer, written, stop));
         }
-        let _ends_them = Raised(&stop);
+        let _ends_them = StopOnDrop(&stop);
         let backup = take(server, from, &file);
         change_all(server, &client, &known, &upload, &mut random);
         let enough = written.load(Ordering::SeqCst) + writes;
@@ -95,7 +95,7 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
         server.kill();
         (backup, fragments(server))
     });
-    if from == From::Bucket {
+    if from == BackupSource::Bucket {
         lose_metadata(server);
         recover(server, &backup, &file);
     }
@@ -109,7 +109,7 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
             let (client, written, stop) = (&client, &written, &stop);
             scope.spawn(move || write_until(client, round * 10 + 5 + writer, written, stop));
         }
-        let _ends_them = Raised(&stop);
+        let _ends_them = StopOnDrop(&stop);
         assert_all_read(&client, &known, &when);
         server.wait_until(
             "the inventory has compared everything",
@@ -159,9 +159,9 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
 }
 
 /// Stops the writers on drop, including when an assertion fails.
-struct Raised<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Raised<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
@@ -275,11 +275,11 @@ fn complete_upload(client: &Client, upload: &Upload) {
 }
 
 /// Takes the round's backup and returns its description.
-fn take(server: &Server, from: From, file: &Path) -> Value {
+fn take(server: &Server, from: BackupSource, file: &Path) -> Value {
     let path = file.display().to_string();
     let target = match from {
-        From::File => ["--to", &path],
-        From::Bucket => ["--to-bucket", BACKUPS],
+        BackupSource::File => ["--to", &path],
+        BackupSource::Bucket => ["--to-bucket", BACKUPS],
     };
     let taken = server.admin_json(&[&["metadata", "backup"], &target[..]].concat());
     assert!(taken["bytes"].as_u64() > Some(0), "{taken:#}");

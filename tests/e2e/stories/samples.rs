@@ -42,7 +42,7 @@ fn writes_are_read_again_and_parity_is_compared() {
     });
     assert!(server.metric("holdfast_parity_checked") >= 8);
     assert_eq!(server.metric("holdfast_parity_wrong"), 0);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]
@@ -66,5 +66,5 @@ fn a_write_that_rots_within_seconds_is_told_loudly_and_repaired() {
         "it is said loudly"
     );
     assert!(client.get(BUCKET, "object").body == body);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

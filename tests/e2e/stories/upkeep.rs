@@ -102,7 +102,7 @@ fn fragments_that_no_object_needs_are_removed_in_time_and_no_other() {
     let client = server.client().persisting();
     client.create_bucket(BUCKET);
     let kept = put_objects(&client, "kept");
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
     assert!(server.stop(), "it stops well");
     // Save the metadata and its journal. Restoring them later forgets the next writes, as if each
     // had crashed before its commit.

@@ -46,7 +46,7 @@ fn fragment_files(server: &Server, drive: usize) -> Vec<PathBuf> {
 fn a_sound_store_is_clean_stopped_and_live_and_is_not_changed() {
     let mut server = Server::start("verify-clean");
     put_objects(&server.client());
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
     for flags in [&["--quick"][..], &[], &["--deep"]] {
         server.verify_live(flags).assert_whole("live");
     }
@@ -125,7 +125,7 @@ fn damage_image_at(server: &Server, drive: usize, offset: fn(usize) -> usize) ->
 fn rot_in_the_journal_is_told() {
     let mut server = Server::start("verify-journal");
     put_objects(&server.client());
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
     assert!(server.stop(), "it stops well");
     let holders: Vec<usize> = (1..=6)
         .filter(|drive| damage_image(&server, *drive))
@@ -194,7 +194,7 @@ fn f87_a_damaged_journal_is_repaired_after_a_verification_and_after_a_start() {
 }
 
 /// Returns a path outside the drives folder, where the server won't find the drive by its identity.
-fn away(server: &Server, drive: usize) -> PathBuf {
+fn removed_path(server: &Server, drive: usize) -> PathBuf {
     server.data().with_file_name(format!("away-{drive}"))
 }
 
@@ -203,7 +203,7 @@ fn away(server: &Server, drive: usize) -> PathBuf {
 fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
     let mut server = Server::start("verify-damage");
     let objects = put_objects(&server.client());
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
     assert!(server.stop(), "it stops well");
 
     // With one fragment missing, the store is degraded but still verifies clean.
@@ -236,14 +236,14 @@ fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
     // With three drives missing, objects are unreadable.
     for drive in [3, 4, 6] {
         let folder = server.drive(drive);
-        fs::rename(&folder, away(&server, drive)).unwrap();
+        fs::rename(&folder, removed_path(&server, drive)).unwrap();
     }
     let verified = server.verify(&["--quick"]);
     assert!(!verified.clean);
     assert!(verified.broken("I1") >= 3, "{:#}", verified.report);
     for drive in [3, 4, 6] {
         let folder = server.drive(drive);
-        fs::rename(away(&server, drive), &folder).unwrap();
+        fs::rename(removed_path(&server, drive), &folder).unwrap();
     }
     // Degraded objects are still served.
     server.restart();
@@ -317,5 +317,5 @@ fn a_live_store_under_load_is_never_called_broken() {
         stop.store(true, Ordering::SeqCst);
         looked.unwrap();
     });
-    server.end_whole(Duration::from_secs(60));
+    server.finish_and_verify(Duration::from_secs(60));
 }

@@ -13,7 +13,7 @@ use crate::reference::Version;
 use crate::requests::{Mode, with_md5};
 use crate::run::Run;
 use crate::s3::objects::written_version;
-use crate::s3::wishes::Wish;
+use crate::s3::wishes::RequestedAttributes;
 use crate::support::client::Call;
 use crate::support::digest::md5_hex;
 use crate::support::http;
@@ -81,7 +81,7 @@ impl Run {
             ..self.span
         };
         if call.method == "PUT" {
-            let headers = self.kept_headers(bucket, &Wish::default());
+            let headers = self.kept_headers(bucket, &RequestedAttributes::default());
             let version = Version {
                 headers,
                 ..written_version(body, None, None, &head.etag())

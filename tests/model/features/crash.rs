@@ -18,7 +18,7 @@ use crate::reference::Version;
 use crate::requests::{admin_client, on_bucket, with_md5};
 use crate::run::Run;
 use crate::s3::objects::written_version;
-use crate::s3::wishes::Wish;
+use crate::s3::wishes::RequestedAttributes;
 use crate::support::client::{Call, Client};
 use crate::support::digest::md5_hex;
 use crate::support::http::Response;
@@ -296,7 +296,7 @@ impl Load {
             for name in &self.buckets {
                 let (alias, headers) = (
                     run.record_snapshot(name, &snapshot.name),
-                    run.kept_headers(name, &Wish::default()),
+                    run.kept_headers(name, &RequestedAttributes::default()),
                 );
                 for (key, version) in self.state_after(name, last) {
                     run.bucket_mut(&alias).publish(

@@ -21,7 +21,7 @@ const NAME: &str = "safe-point";
 pub(super) type State = BTreeMap<String, Version>;
 
 /// The states of one bucket, each with a time at which it was current.
-pub(crate) struct Trail {
+pub(crate) struct StateHistory {
     bucket: String,
     states: Vec<(u64, State)>,
     reported_ms: u64,
@@ -45,7 +45,7 @@ impl Run {
 
     pub(super) fn begin_trail(&mut self, bucket: &str) {
         self.await_current_point(bucket);
-        self.trail = Some(Trail {
+        self.trail = Some(StateHistory {
             bucket: bucket.to_owned(),
             states: Vec::new(),
             reported_ms: 0,
@@ -81,7 +81,7 @@ impl Run {
     /// Checks the safe point. Returns the bucket, and the earliest state that matches it.
     pub(super) fn compare_safe_point(&mut self) -> (String, State) {
         self.extend_trail();
-        let Trail {
+        let StateHistory {
             bucket,
             states,
             reported_ms,

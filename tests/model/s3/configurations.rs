@@ -24,7 +24,7 @@ struct Kind {
 const ENFORCED: &str = "<OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced\
     </ObjectOwnership></Rule></OwnershipControls>";
 
-const NOBODY_IS_TOLD: &str = "<NotificationConfiguration></NotificationConfiguration>";
+const NO_NOTIFICATIONS: &str = "<NotificationConfiguration></NotificationConfiguration>";
 
 const ALL_BLOCKED: &str = "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls>\
     <IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy>\
@@ -105,10 +105,10 @@ const KINDS: [Kind; 7] = [
              <Queue>arn:holdfast:sqs::hook:webhook</Queue><Event>s3:ObjectCreated:Put</Event>\
              <Filter><S3Key><FilterRule><Name>prefix</Name><Value>b/</Value></FilterRule></S3Key>\
              </Filter></QueueConfiguration></NotificationConfiguration>",
-            NOBODY_IS_TOLD,
+            NO_NOTIFICATIONS,
         ],
         put_status: 200,
-        at_first: Some(NOBODY_IS_TOLD),
+        at_first: Some(NO_NOTIFICATIONS),
         absent: None,
     },
 ];

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::objects::written_version;
-use super::wishes::{Wish, with_source_key};
+use super::wishes::{RequestedAttributes, with_source_key};
 use crate::features::kms::KMS_KEY;
 use crate::features::snapshots::split_alias;
 use crate::outcome::Refusals;
@@ -18,7 +18,7 @@ use crate::support::xml::Element;
 
 /// The attributes that a copy requests, and whether they replace the source's metadata.
 struct Copy {
-    wish: Wish,
+    wish: RequestedAttributes,
     replaces: bool,
 }
 
@@ -114,7 +114,7 @@ impl Run {
     /// Draws a copy that either keeps its source's headers, except encryption, or replaces them.
     fn some_copy(&mut self, to: &str) -> Copy {
         let replaces = self.random.percent(40);
-        let mut wish = self.some_wish(to);
+        let mut wish = self.draw_attributes(to);
         if !replaces {
             wish.headers.retain(|name, _| name.starts_with(ENCRYPTION));
         }

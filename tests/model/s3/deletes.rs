@@ -122,7 +122,7 @@ impl Run {
         let answer = self.call(&with_bypass(call, bypass));
         assert_eq!(answer.status, 200, "{}", answer.shown());
         let result = Element::parse(&answer.body);
-        let kept = self.kept_of_batch(&bucket, &result, bypass);
+        let kept = self.refused_versions(&bucket, &result, bypass);
         chosen.retain(|key, id| {
             let id = id.clone().unwrap_or_default();
             let is_kept = kept.contains(&(key.clone(), id.clone()));
@@ -161,7 +161,7 @@ impl Run {
 
     /// Returns the versions that a batch delete reports as not deleted, and checks that they are
     /// locked.
-    fn kept_of_batch(
+    fn refused_versions(
         &self,
         bucket: &str,
         result: &Element,

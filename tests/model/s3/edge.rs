@@ -73,14 +73,14 @@ impl Run {
             _ => {
                 let answer = self.call(&call("GET"));
                 assert_eq!(answer.status, 200, "{}", answer.shown());
-                assert_eq!(told(&Element::parse(&answer.body)), version.tags);
+                assert_eq!(parse_tags(&Element::parse(&answer.body)), version.tags);
             }
         }
     }
 
     pub(crate) fn compare_tags(&mut self, get: Call, version: &Version) {
         let response = self.expect(200, &get.flag("tagging"));
-        assert_eq!(told(&Element::parse(&response.body)), version.tags);
+        assert_eq!(parse_tags(&Element::parse(&response.body)), version.tags);
     }
 
     fn set_tags(&mut self, bucket: &str, key: &str, id: &str, tags: BTreeMap<String, String>) {
@@ -185,15 +185,18 @@ impl Run {
             let shown = answer.header("x-amz-version-id");
             assert_eq!(shown, Some(version.id.as_str()));
         }
-        let told = Element::parse(&answer.body);
-        assert_eq!(told.text_of("ETag").trim_matches('"'), version.etag);
-        assert_eq!(told.text_of("ObjectSize"), version.body.len().to_string());
-        let parts = told.child("ObjectParts");
+        let parse_tags = Element::parse(&answer.body);
+        assert_eq!(parse_tags.text_of("ETag").trim_matches('"'), version.etag);
+        assert_eq!(
+            parse_tags.text_of("ObjectSize"),
+            version.body.len().to_string()
+        );
+        let parts = parse_tags.child("ObjectParts");
         let count = parts.map(|parts| parts.text_of("PartsCount").to_owned());
         let expected = version.parts.as_ref().map(|parts| parts.len().to_string());
         assert_eq!(count, expected, "{}", answer.shown());
         if let Some(checksum) = &version.checksum {
-            let shown = told.child("Checksum").expect("it has a checksum");
+            let shown = parse_tags.child("Checksum").expect("it has a checksum");
             let name = format!("Checksum{}", checksum.algorithm);
             // Only in this operation does AWS omit the part count suffix.
             let value = checksum.value.split('-').next();
@@ -214,7 +217,7 @@ fn document(tags: &BTreeMap<String, String>) -> String {
     format!("<Tagging><TagSet>{tags}</TagSet></Tagging>")
 }
 
-fn told(tagging: &Element) -> BTreeMap<String, String> {
+fn parse_tags(tagging: &Element) -> BTreeMap<String, String> {
     let set = tagging.child("TagSet").expect("there is a set");
     set.all("Tag")
         .map(|tag| {

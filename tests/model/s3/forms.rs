@@ -6,7 +6,7 @@ impl Run {
     pub(crate) fn form(&mut self) {
         let bucket = self.some_bucket();
         let key = self.some_key(&bucket);
-        let (body, mut wish) = (self.some_body(), self.some_wish(&bucket));
+        let (body, mut wish) = (self.some_body(), self.draw_attributes(&bucket));
         // A form carries tags as an XML document, which is tested elsewhere.
         wish.tags.clear();
         let mut fields = vec![("key".to_owned(), key.clone())];

@@ -24,7 +24,7 @@ const DELIMITERS: [&str; 5] = ["", "", "/", "/", "26/"];
 
 /// The parameters of a listing.
 #[derive(Debug, Clone)]
-struct Asked {
+struct ListParameters {
     bucket: String,
     prefix: &'static str,
     delimiter: &'static str,
@@ -33,7 +33,7 @@ struct Asked {
     encoded: bool,
 }
 
-impl Asked {
+impl ListParameters {
     fn call(&self) -> Call {
         let mut call = Call::new("GET", &format!("/{}", self.bucket))
             .query("max-keys", &self.page_len.to_string());
@@ -66,7 +66,7 @@ impl Run {
             ""
         };
         let prefix = *self.random.pick(&PREFIXES);
-        let asked = Asked {
+        let asked = ListParameters {
             bucket,
             prefix,
             delimiter,
@@ -83,7 +83,7 @@ impl Run {
     }
 
     /// ListObjects.
-    fn list_first(&mut self, asked: &Asked) {
+    fn list_first(&mut self, asked: &ListParameters) {
         let mut rest =
             self.buckets[&asked.bucket].listing(asked.prefix, asked.delimiter, asked.after);
         let mut marker = asked.after.to_owned();
@@ -106,7 +106,7 @@ impl Run {
     }
 
     /// ListObjectsV2.
-    fn list_second(&mut self, asked: &Asked) {
+    fn list_second(&mut self, asked: &ListParameters) {
         let mut rest =
             self.buckets[&asked.bucket].listing(asked.prefix, asked.delimiter, asked.after);
         let mut token = String::new();
@@ -129,7 +129,7 @@ impl Run {
         }
     }
 
-    fn list_versions(&mut self, asked: &Asked) {
+    fn list_versions(&mut self, asked: &ListParameters) {
         let mut rest = self.buckets[&asked.bucket].version_listing(asked.prefix, asked.delimiter);
         let (mut key, mut id) = (String::new(), None::<String>);
         loop {
@@ -159,8 +159,8 @@ impl Run {
     }
 
     /// Checks that `max-keys=0` returns an empty page.
-    fn list_nothing(&mut self, asked: &Asked) {
-        let asked = Asked {
+    fn list_nothing(&mut self, asked: &ListParameters) {
+        let asked = ListParameters {
             page_len: 0,
             ..asked.clone()
         };
@@ -206,7 +206,7 @@ impl Run {
             self.compare_versions(view, &key);
         }
         for (delimiter, page_len) in [("", 20), ("/", 7)] {
-            let asked = Asked {
+            let asked = ListParameters {
                 bucket: view.to_owned(),
                 prefix: "",
                 delimiter,

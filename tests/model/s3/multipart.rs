@@ -55,7 +55,7 @@ impl Run {
 
     fn create_upload(&mut self, bucket: &str) {
         let key = self.some_key(bucket);
-        let (wish, algorithm) = (self.some_wish(bucket), self.some_algorithm());
+        let (wish, algorithm) = (self.draw_attributes(bucket), self.some_algorithm());
         let mut call = wish.on(Call::object("POST", bucket, &key).flag("uploads"));
         if let Some(algorithm) = &algorithm {
             call = call.header("x-amz-checksum-algorithm", algorithm);

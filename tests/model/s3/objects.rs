@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::retention::Lock;
-use super::wishes::{Wish, has_digest, is_key_header, shown_key, with_key};
+use super::wishes::{RequestedAttributes, has_digest, is_key_header, shown_key, with_key};
 use crate::features::kms::KMS_KEY;
 use crate::outcome::{Refusals, Span};
 use crate::plan::Feature;
@@ -121,7 +121,7 @@ impl Run {
     }
 
     pub(crate) fn draw_put(&mut self, bucket: String, key: String) -> DrawnWrite {
-        let (body, wish) = (self.some_body(), self.some_wish(&bucket));
+        let (body, wish) = (self.some_body(), self.draw_attributes(&bucket));
         let algorithm = self.some_algorithm();
         let condition = self.some_condition(&bucket, &key);
         let call = wish.on(condition.on(Call::object("PUT", &bucket, &key)));
@@ -156,7 +156,7 @@ impl Run {
         &self,
         bucket: &str,
         key: &str,
-        wish: &Wish,
+        wish: &RequestedAttributes,
         len: usize,
     ) -> Refusals {
         let mut refusals = self.refusals_of(bucket, wish);
@@ -177,7 +177,7 @@ impl Run {
     pub(crate) fn put_was_done(
         &mut self,
         (bucket, key): (&str, &str),
-        wish: &Wish,
+        wish: &RequestedAttributes,
         body: Arc<Vec<u8>>,
         algorithm: Option<String>,
         answer: &Response,

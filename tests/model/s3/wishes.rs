@@ -24,7 +24,7 @@ const SOURCE_CUSTOMER: &str = "x-amz-copy-source-server-side-encryption-customer
 
 /// The attributes that a write requests.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Wish {
+pub(crate) struct RequestedAttributes {
     /// Headers that reads return unchanged.
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) tags: BTreeMap<String, String>,
@@ -35,7 +35,7 @@ pub(crate) struct Wish {
     pub(crate) is_halved: bool,
 }
 
-impl Wish {
+impl RequestedAttributes {
     /// Returns the request headers for all attributes except tags.
     pub(crate) fn headers(&self) -> Vec<(String, String)> {
         let mut headers: Vec<(String, String)> = self.headers.clone().into_iter().collect();
@@ -128,10 +128,10 @@ pub(crate) fn has_digest(call: &Call) -> bool {
 
 impl Run {
     /// Draws random attributes for a write to `bucket`.
-    pub(crate) fn some_wish(&mut self, bucket: &str) -> Wish {
-        let mut wish = Wish {
+    pub(crate) fn draw_attributes(&mut self, bucket: &str) -> RequestedAttributes {
+        let mut wish = RequestedAttributes {
             headers: self.some_headers(),
-            ..Wish::default()
+            ..RequestedAttributes::default()
         };
         let encrypts = self.plan.has(Feature::Encryption);
         match self.random.below(100) {
@@ -187,7 +187,7 @@ impl Run {
     }
 
     /// Returns the errors that `wish` causes in this bucket at the time of the last request.
-    pub(crate) fn refusals_of(&self, bucket: &str, wish: &Wish) -> Refusals {
+    pub(crate) fn refusals_of(&self, bucket: &str, wish: &RequestedAttributes) -> Refusals {
         let held = &self.buckets[bucket];
         let mut refusals = Refusals::default();
         let refused_key = wish.customer_key.is_some() && held.refuses_customer_keys();
@@ -210,7 +210,11 @@ impl Run {
 
     /// Returns the headers stored for an object written with `wish`, including the bucket's default
     /// encryption.
-    pub(crate) fn kept_headers(&self, bucket: &str, wish: &Wish) -> BTreeMap<String, String> {
+    pub(crate) fn kept_headers(
+        &self,
+        bucket: &str,
+        wish: &RequestedAttributes,
+    ) -> BTreeMap<String, String> {
         let mut headers = wish.headers.clone();
         if wish.customer_key.is_none() && !headers.contains_key(ENCRYPTION) {
             let default = self.buckets[bucket].encryption();

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
-use super::{Combiner, MAX_WAITING, MAX_WAITING_ALONE, RUN_LEN, Run, StreamId, Until};
+use super::{Combiner, MAX_WAITING, MAX_WAITING_SINGLE_STREAM, RUN_LEN, Run, StreamId, Until};
 use crate::kernel::MAX_LANES;
 use crate::stream::Md5Stream;
 
@@ -56,7 +56,7 @@ fn assert_md5_of(stream: Md5Stream, pieces: &[Bytes]) {
 
 /// Starts a run for a stream with pending pieces, as another thread would.
 fn start_run(combiner: &Combiner, id: StreamId) -> Run<'_> {
-    match combiner.poll_turn(id, Until::Empty, &mut Context::from_waker(Waker::noop())) {
+    match combiner.poll_run(id, Until::Empty, &mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Some(run)) => run,
         other => panic!("no run: {other:?}"),
     }
@@ -182,7 +182,7 @@ fn a_stream_waits_for_a_run_only_when_it_has_too_much() {
     drop(stream.update(pieces[0].clone()));
     let run = start_run(combiner, StreamId(0));
 
-    pieces.push(piece(1, MAX_WAITING_ALONE - 2 * PIECE_LEN));
+    pieces.push(piece(1, MAX_WAITING_SINGLE_STREAM - 2 * PIECE_LEN));
     assert!(poll_once(stream.update(pieces[1].clone())).is_ready());
     pieces.push(piece(2, 2 * PIECE_LEN));
     let wakes = Arc::new(Wakes::default());
@@ -211,7 +211,7 @@ fn only_a_stream_that_is_alone_gets_far_ahead() {
 
     drop(second.update(pieces[0].clone()));
     assert!(poll_once(first.update(Bytes::new())).is_pending());
-    run.hash_while_alone();
+    run.hash_while_only_stream();
     assert!(combiner.waiting_lens()[0] > MAX_WAITING);
     poll_until_ready(first.update(Bytes::new()));
     assert!(combiner.waiting_lens()[0] < MAX_WAITING);
@@ -326,11 +326,11 @@ async fn a_long_stream_that_is_alone_uses_a_thread_if_it_gets_one() {
         SPAWNED.fetch_add(1, Ordering::Relaxed);
         std::thread::spawn(work);
     };
-    let count = 2 * MAX_WAITING_ALONE / PIECE_LEN;
+    let count = 2 * MAX_WAITING_SINGLE_STREAM / PIECE_LEN;
     let pieces: Vec<Bytes> = (0..count).map(|i| piece(i, PIECE_LEN)).collect();
     // A runtime that is shutting down drops the work.
     for (spawn, limit) in [
-        (on_thread as crate::Spawn, MAX_WAITING_ALONE),
+        (on_thread as crate::Spawn, MAX_WAITING_SINGLE_STREAM),
         (drop, MAX_WAITING),
     ] {
         let combiner = combiner();

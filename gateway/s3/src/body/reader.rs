@@ -130,11 +130,11 @@ struct BodyReader {
     held: Option<Bytes>,
     slot: DigestSlot,
     /// `None` once the end has been verified.
-    work: Option<Work>,
+    work: Option<Verification>,
 }
 
 /// The state that the final verification consumes.
-struct Work {
+struct Verification {
     decoder: Decoder,
     blocks: Blocks,
     hasher: BodyHasher,
@@ -171,7 +171,7 @@ impl BodyReader {
             }
         };
         let hasher = BodyHasher::new(claims, payload.mode);
-        let work = Some(Work {
+        let work = Some(Verification {
             decoder,
             blocks: Blocks::new(len),
             hasher,
@@ -230,7 +230,7 @@ impl BodyReader {
     }
 
     async fn finish(&mut self) -> Result<(), S3Error> {
-        if let Some(Work {
+        if let Some(Verification {
             decoder,
             hasher,
             trailer,

@@ -37,7 +37,7 @@ impl TagSet {
     /// duplicate key, and for keys with the reserved prefix `aws:`. `BadRequest` for too many tags.
     pub fn new(
         pairs: impl IntoIterator<Item = (String, String)>,
-        of: Tagged,
+        resource: Tagged,
     ) -> Result<Self, S3Error> {
         let mut tags = BTreeMap::new();
         for (key, value) in pairs {
@@ -47,7 +47,7 @@ impl TagSet {
                 return Err(S3Error::message(ErrorCode::InvalidTag, message).with("TagKey", key));
             }
         }
-        let (most, message) = match of {
+        let (most, message) = match resource {
             Tagged::Object => (Self::MAX_OF_OBJECT, "Object tags cannot be greater than 10"),
             Tagged::Bucket => (
                 Self::MAX_OF_BUCKET,
@@ -228,9 +228,9 @@ mod tests {
             twice.text(),
             "Cannot provide multiple Tags with the same key"
         );
-        for (of, most) in [(Tagged::Object, 10), (Tagged::Bucket, 50)] {
-            assert_eq!(TagSet::new(numbered(most), of).unwrap().len(), most);
-            let error = TagSet::new(numbered(most + 1), of).unwrap_err();
+        for (resource, most) in [(Tagged::Object, 10), (Tagged::Bucket, 50)] {
+            assert_eq!(TagSet::new(numbered(most), resource).unwrap().len(), most);
+            let error = TagSet::new(numbered(most + 1), resource).unwrap_err();
             assert_eq!(error.code(), ErrorCode::BadRequest);
         }
     }

@@ -50,7 +50,7 @@ impl FromRequest for PutObjectAclInput {
 
 /// Parses the new ACL, which must be either in the headers or in the document.
 fn update(headers: &Headers, document: &[u8]) -> Result<AclUpdate, S3Error> {
-    match (of_headers(headers)?, document.trim_ascii().is_empty()) {
+    match (from_headers(headers)?, document.trim_ascii().is_empty()) {
         (Some(acl), true) => Ok(AclUpdate {
             acl,
             owner_id: None,
@@ -66,7 +66,7 @@ fn update(headers: &Headers, document: &[u8]) -> Result<AclUpdate, S3Error> {
 }
 
 /// Parses the ACL in `x-amz-acl` or `x-amz-grant-*`. Empty headers count as absent.
-pub(super) fn of_headers(headers: &Headers) -> Result<Option<AclRequest>, S3Error> {
+pub(super) fn from_headers(headers: &Headers) -> Result<Option<AclRequest>, S3Error> {
     let canned = value(headers, &header::ACL, CannedAcl::parse)?;
     let grants = grants(headers)?;
     match (canned, grants.is_empty()) {
@@ -227,7 +227,7 @@ mod tests {
             permission: Permission::ReadAcp,
         });
         assert_eq!(
-            of_headers(&headers(&pairs)).unwrap(),
+            from_headers(&headers(&pairs)).unwrap(),
             Some(AclRequest::Grants(grants.into()))
         );
     }

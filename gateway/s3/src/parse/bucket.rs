@@ -58,7 +58,7 @@ impl FromRequest for CreateBucketInput {
             bucket: request.bucket()?,
             location_constraint,
             tags,
-            acl: acl::of_headers(request.headers)?,
+            acl: acl::from_headers(request.headers)?,
             ownership: acl::ownership(request.headers)?,
             object_lock: request
                 .headers

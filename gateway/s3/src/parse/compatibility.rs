@@ -19,7 +19,7 @@ const MODEL: &str = include_str!("compatibility/model.txt");
 /// body.
 type Outcome = Result<(Operation, Option<String>), S3Error>;
 
-struct Asked {
+struct TestRequest {
     entry: &'static Entry,
     kind: OperationKind,
     query: Vec<(&'static str, &'static str)>,
@@ -28,13 +28,13 @@ struct Asked {
 
 /// Returns a minimal request for every implemented operation. PostObject is skipped, because a
 /// form's fields count as PutObject's headers.
-fn operations() -> Vec<Asked> {
+fn operations() -> Vec<TestRequest> {
     let built = OPERATIONS
         .iter()
         .filter_map(|entry| Some((entry, entry.built?)));
     built
         .filter(|(_, kind)| *kind != OperationKind::PostObject)
-        .map(|(entry, kind)| Asked {
+        .map(|(entry, kind)| TestRequest {
             entry,
             kind,
             query: base_query(entry),
@@ -151,7 +151,7 @@ fn document(kind: OperationKind) -> &'static str {
     }
 }
 
-impl Asked {
+impl TestRequest {
     fn outcome(
         &self,
         query: Option<(&'static str, &'static str)>,
@@ -272,16 +272,18 @@ struct Row {
 
 impl Row {
     /// Returns whether the row applies to an operation.
-    fn is_about(&self, asked: &Asked) -> bool {
+    fn is_about(&self, request: &TestRequest) -> bool {
         match self.place.as_str() {
             "everywhere" => true,
-            "with a body" => asked.has_a_body(),
-            _ => self.names_it(asked),
+            "with a body" => request.has_a_body(),
+            _ => self.names_it(request),
         }
     }
 
-    fn names_it(&self, asked: &Asked) -> bool {
-        self.place.split(", ").any(|name| name == asked.entry.name)
+    fn names_it(&self, request: &TestRequest) -> bool {
+        self.place
+            .split(", ")
+            .any(|name| name == request.entry.name)
     }
 }
 
@@ -322,7 +324,7 @@ fn model(kind: &str) -> BTreeMap<&'static str, BTreeSet<&'static str>> {
 
 /// Returns the page's status for `name` on an operation, and whether a row covers that operation
 /// explicitly.
-fn says<'r>(rows: &'r [Row], name: &str, asked: &Asked) -> (&'r str, bool) {
+fn says<'r>(rows: &'r [Row], name: &str, request: &TestRequest) -> (&'r str, bool) {
     let about: Vec<&Row> = rows
         .iter()
         .filter(|row| {
@@ -332,8 +334,8 @@ fn says<'r>(rows: &'r [Row], name: &str, asked: &Asked) -> (&'r str, bool) {
         })
         .collect();
     // A row that names the operation takes precedence over one for all operations with a body.
-    let named = about.iter().find(|row| row.names_it(asked));
-    let own = named.or_else(|| about.iter().find(|row| row.is_about(asked)));
+    let named = about.iter().find(|row| row.names_it(request));
+    let own = named.or_else(|| about.iter().find(|row| row.is_about(request)));
     if let Some(own) = own {
         return (&own.status, true);
     }
@@ -345,7 +347,7 @@ fn says<'r>(rows: &'r [Row], name: &str, asked: &Asked) -> (&'r str, bool) {
 fn compare(
     kind: &str,
     rows: &[Row],
-    tried: impl Fn(&Asked, &'static str) -> Option<(Outcome, Outcome)>,
+    tried: impl Fn(&TestRequest, &'static str) -> Option<(Outcome, Outcome)>,
 ) {
     let (model, operations) = (model(kind), operations());
     let mut wrong = Vec::new();
@@ -357,20 +359,20 @@ fn compare(
         if !described.contains(&name.to_ascii_lowercase()) {
             wrong.push(format!("{name} is not on the page"));
         }
-        for asked in &operations {
-            let Some((without, with)) = tried(asked, name) else {
+        for request in &operations {
+            let Some((without, with)) = tried(request, name) else {
                 continue;
             };
             if with
                 .as_ref()
-                .is_ok_and(|(other, _)| other.kind() != asked.kind)
+                .is_ok_and(|(other, _)| other.kind() != request.kind)
             {
                 // This name selects a different operation, which has its own row.
                 continue;
             }
-            let (says, is_said) = says(rows, name, asked);
+            let (says, is_said) = says(rows, name, request);
             let found = status(&without, &with);
-            let operation = asked.entry.name;
+            let operation = request.entry.name;
             if says != found {
                 let with = with.map_err(|error| error.code());
                 wrong.push(format!(
@@ -396,33 +398,33 @@ fn compare(
 
 #[test]
 fn each_operation_is_understood_as_it_is_asked_for_here() {
-    for asked in operations() {
-        let found = asked.outcome(None, None);
+    for request in operations() {
+        let found = request.outcome(None, None);
         let kind = found.as_ref().map(|(operation, _)| operation.kind());
-        assert_eq!(kind.ok(), Some(asked.kind), "{found:?}");
+        assert_eq!(kind.ok(), Some(request.kind), "{found:?}");
         // An unknown parameter is ignored on reads, where that can't lose data.
-        let unknown = asked.outcome(Some(("unknown", "v")), None);
-        match asked.entry.verb {
-            Verb::Get | Verb::Head => assert_eq!(unknown.ok(), asked.outcome(None, None).ok()),
+        let unknown = request.outcome(Some(("unknown", "v")), None);
+        match request.entry.verb {
+            Verb::Get | Verb::Head => assert_eq!(unknown.ok(), request.outcome(None, None).ok()),
             Verb::Put | Verb::Post | Verb::Delete => {
                 assert_eq!(unknown.unwrap_err().code(), ErrorCode::NotImplemented);
             }
         }
-        let unknown = asked.outcome(Some(("x-id", asked.entry.name)), None);
-        assert_eq!(unknown.ok(), asked.outcome(None, None).ok());
-        let unknown = asked.outcome(None, Some(("x-amz-unknown", "v")));
-        assert_eq!(unknown.ok(), asked.outcome(None, None).ok());
+        let unknown = request.outcome(Some(("x-id", request.entry.name)), None);
+        assert_eq!(unknown.ok(), request.outcome(None, None).ok());
+        let unknown = request.outcome(None, Some(("x-amz-unknown", "v")));
+        assert_eq!(unknown.ok(), request.outcome(None, None).ok());
     }
 }
 
 #[test]
 fn the_page_says_what_becomes_of_each_query_parameter() {
-    compare("query", &rows("Query parameters"), |asked, name| {
-        let mut plain = Asked {
-            entry: asked.entry,
-            kind: asked.kind,
-            query: asked.query.clone(),
-            headers: asked.headers.clone(),
+    compare("query", &rows("Query parameters"), |request, name| {
+        let mut plain = TestRequest {
+            entry: request.entry,
+            kind: request.kind,
+            query: request.query.clone(),
+            headers: request.headers.clone(),
         };
         let without = plain.outcome(None, None);
         // If the operation already has this parameter, replace its value.
@@ -434,7 +436,7 @@ fn the_page_says_what_becomes_of_each_query_parameter() {
 
 #[test]
 fn the_page_says_what_becomes_of_each_header() {
-    compare("header", &rows("Request headers"), |asked, name| {
+    compare("header", &rows("Request headers"), |request, name| {
         // The body's reader checks the length, and authorization checks the owner.
         if name == "content-length" || name.ends_with("expected-bucket-owner") {
             return None;
@@ -444,8 +446,8 @@ fn the_page_says_what_becomes_of_each_header() {
         } else {
             name
         };
-        let without = asked.outcome(None, None);
-        let with = asked.outcome(None, Some((header, sample_of_header(name))));
+        let without = request.outcome(None, None);
+        let with = request.outcome(None, Some((header, sample_of_header(name))));
         Some((without, with))
     });
 }

@@ -41,10 +41,10 @@ impl FromRequest for PutBucketPolicyInput {
 fn compact(json: &str) -> Option<String> {
     serde_json::from_str::<serde::de::IgnoredAny>(policy_json(json)).ok()?;
     let (mut is_in_string, mut is_escaped) = (false, false);
-    let kept = json.chars().filter(|&it| {
+    let compacted = json.chars().filter(|&it| {
         is_in_string ^= it == '"' && !is_escaped;
         is_escaped = it == '\\' && !is_escaped;
         is_in_string || !it.is_ascii_whitespace()
     });
-    Some(kept.collect())
+    Some(compacted.collect())
 }

@@ -18,7 +18,7 @@ use crate::op::{KmsRequest, OperationKind, WriteEncryption};
 
 /// Parses the encryption of a write that creates an object or begins a multipart upload.
 pub(super) fn of_write(headers: &Headers) -> Result<WriteEncryption, S3Error> {
-    match (by_server(headers)?, customer_key(headers)?) {
+    match (server_side(headers)?, customer_key(headers)?) {
         (WriteEncryption::BucketDefault, Some(key)) => Ok(WriteEncryption::CustomerKey(key)),
         (_, Some(_)) => Err(S3Error::invalid_argument(
             "Server Side Encryption with Customer provided key is incompatible with the encryption \
@@ -26,11 +26,11 @@ pub(super) fn of_write(headers: &Headers) -> Result<WriteEncryption, S3Error> {
             header::ENCRYPTION.as_str(),
             "AES256",
         )),
-        (by_server, None) => Ok(by_server),
+        (server_side, None) => Ok(server_side),
     }
 }
 
-fn by_server(headers: &Headers) -> Result<WriteEncryption, S3Error> {
+fn server_side(headers: &Headers) -> Result<WriteEncryption, S3Error> {
     let name = header::ENCRYPTION;
     check_bucket_key(headers)?;
     match headers.get(&name)? {
@@ -87,7 +87,7 @@ fn check_bucket_key(headers: &Headers) -> Result<(), S3Error> {
 
 /// Parses the customer key of the object being written or read.
 pub(super) fn customer_key(headers: &Headers) -> Result<Option<CustomerKey>, S3Error> {
-    key_of(
+    parse_customer_key(
         headers,
         &[
             header::CUSTOMER_ALGORITHM,
@@ -99,7 +99,7 @@ pub(super) fn customer_key(headers: &Headers) -> Result<Option<CustomerKey>, S3E
 
 /// Parses the customer key of a copy's source.
 pub(super) fn source_key(headers: &Headers) -> Result<Option<CustomerKey>, S3Error> {
-    key_of(
+    parse_customer_key(
         headers,
         &[
             header::COPY_SOURCE_CUSTOMER_ALGORITHM,
@@ -109,7 +109,7 @@ pub(super) fn source_key(headers: &Headers) -> Result<Option<CustomerKey>, S3Err
     )
 }
 
-fn key_of(
+fn parse_customer_key(
     headers: &Headers,
     [algorithm, key, md5]: &[HeaderName; 3],
 ) -> Result<Option<CustomerKey>, S3Error> {

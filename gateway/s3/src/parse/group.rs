@@ -6,14 +6,14 @@ use crate::error::S3Error;
 use crate::header;
 use crate::op::{CreateGroupInput, GroupId, GroupInput};
 
-const WORD: &str = "x-holdfast-group";
+const GROUP_PARAMETER: &str = "x-holdfast-group";
 
 impl FromRequest for CreateGroupInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
         // Reject an id here, because the client could mistake a 200 for a successful commit.
-        if let Some(id) = request.parameter(WORD)? {
+        if let Some(id) = request.parameter(GROUP_PARAMETER)? {
             let message = "To commit a group, POST ?x-holdfast-group-commit=ID.";
-            return Err(S3Error::invalid_argument(message, WORD, id));
+            return Err(S3Error::invalid_argument(message, GROUP_PARAMETER, id));
         }
         if request.headers.get(&header::COMMIT)?.is_some() {
             let message = "Send x-holdfast-commit with the group's writes or with its commit.";
@@ -30,8 +30,10 @@ impl FromRequest for GroupInput {
         let word = request
             .query
             .iter()
-            .find(|(name, _)| name.starts_with(WORD));
-        let id = request.query.get(word.map_or(WORD, |(name, _)| name))?;
+            .find(|(name, _)| name.starts_with(GROUP_PARAMETER));
+        let id = request
+            .query
+            .get(word.map_or(GROUP_PARAMETER, |(name, _)| name))?;
         Ok(Self {
             bucket: request.bucket()?,
             id: GroupId::parse(id.unwrap_or_default())?,

@@ -212,7 +212,7 @@ pub fn described_object(
 ) -> Result<(op::ObjectAttributes, op::ObjectLock), S3Error> {
     Ok((
         object::unchecked_attributes(headers)?,
-        object_lock::of_headers(headers)?,
+        object_lock::from_headers(headers)?,
     ))
 }
 

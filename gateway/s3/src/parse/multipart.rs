@@ -21,9 +21,9 @@ impl FromRequest for CreateMultipartUploadInput {
             attributes: tagged_attributes(request.headers)?,
             storage_class: storage_class(request.headers)?,
             checksum: checksum(request)?,
-            lock: object_lock::of_headers(request.headers)?,
+            lock: object_lock::from_headers(request.headers)?,
             encryption: encryption::of_write(request.headers)?,
-            acl: acl::of_headers(request.headers)?,
+            acl: acl::from_headers(request.headers)?,
         })
     }
 }

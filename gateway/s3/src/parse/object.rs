@@ -32,9 +32,9 @@ impl FromRequest for PutObjectInput {
             storage_class: storage_class(request.headers)?,
             condition: conditions::publish(request.headers)?,
             claims: body_claims(request.headers)?,
-            lock: object_lock::of_headers(request.headers)?,
+            lock: object_lock::from_headers(request.headers)?,
             encryption: encryption::of_write(request.headers)?,
-            acl: acl::of_headers(request.headers)?,
+            acl: acl::from_headers(request.headers)?,
         })
     }
 }
@@ -52,16 +52,16 @@ pub(super) fn of_form(
         storage_class: storage_class(headers)?,
         condition: WriteCondition::Always,
         claims: body_claims(headers)?,
-        lock: object_lock::of_headers(headers)?,
+        lock: object_lock::from_headers(headers)?,
         encryption: encryption::of_write(headers)?,
-        acl: acl::of_headers(headers)?,
+        acl: acl::from_headers(headers)?,
     })
 }
 
 /// Parses content headers, user metadata and tags.
 pub(super) fn tagged_attributes(headers: &Headers) -> Result<ObjectAttributes, S3Error> {
     Ok(ObjectAttributes {
-        tags: tags::of_headers(headers)?,
+        tags: tags::from_headers(headers)?,
         ..attributes(headers)?
     })
 }
@@ -119,10 +119,10 @@ fn content_encoding(headers: &Headers) -> Result<Option<String>, S3Error> {
     if !codings().any(|coding| is_framing(&coding)) {
         return Ok(codings().any(|coding| !coding.is_empty()).then_some(text));
     }
-    let kept: Vec<&str> = codings()
+    let remaining: Vec<&str> = codings()
         .filter(|coding| !coding.is_empty() && !is_framing(coding))
         .collect();
-    Ok((!kept.is_empty()).then(|| kept.join(",")))
+    Ok((!remaining.is_empty()).then(|| remaining.join(",")))
 }
 
 pub(super) fn storage_class(headers: &Headers) -> Result<Option<StorageClass>, S3Error> {
@@ -243,8 +243,8 @@ impl FromRequest for CopyObjectInput {
                 None => None,
             },
             condition: conditions::publish(headers)?,
-            lock: object_lock::of_headers(headers)?,
-            acl: acl::of_headers(headers)?,
+            lock: object_lock::from_headers(headers)?,
+            acl: acl::from_headers(headers)?,
             website_redirect_location: redirect_location(headers)?,
             source_key: encryption::source_key(headers)?,
             encryption: encryption::of_write(headers)?,

@@ -17,7 +17,7 @@ use crate::xml::object_lock as xml;
 
 /// Parses the lock requested for a new object. The caller must check that the date is in the
 /// future, because the parser has no clock.
-pub(super) fn of_headers(headers: &Headers) -> Result<ObjectLock, S3Error> {
+pub(super) fn from_headers(headers: &Headers) -> Result<ObjectLock, S3Error> {
     let mode = text(headers, header::OBJECT_LOCK_MODE)?;
     let until = text(headers, header::OBJECT_LOCK_RETAIN_UNTIL_DATE)?;
     let retention = match (mode, until) {

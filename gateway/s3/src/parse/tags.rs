@@ -12,7 +12,7 @@ use crate::query::Query;
 use crate::xml::tags::tagging;
 
 /// Parses `x-amz-tagging`, which has the format of a URL query.
-pub(super) fn of_headers(headers: &Headers) -> Result<TagSet, S3Error> {
+pub(super) fn from_headers(headers: &Headers) -> Result<TagSet, S3Error> {
     let text = headers.get(&header::TAGGING)?.unwrap_or_default();
     let malformed = || {
         S3Error::invalid_argument(
@@ -43,7 +43,7 @@ pub(super) fn of_headers(headers: &Headers) -> Result<TagSet, S3Error> {
 pub(super) fn directive(headers: &Headers) -> Result<TaggingDirective, S3Error> {
     match headers.get(&header::TAGGING_DIRECTIVE)? {
         None | Some("COPY") => Ok(TaggingDirective::Copy),
-        Some("REPLACE") => of_headers(headers).map(TaggingDirective::Replace),
+        Some("REPLACE") => from_headers(headers).map(TaggingDirective::Replace),
         Some(other) => Err(S3Error::message(
             ErrorCode::InvalidArgument,
             "Unknown tagging directive.",

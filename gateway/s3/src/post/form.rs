@@ -192,7 +192,7 @@ impl Form {
         let page = self
             .get("success_action_redirect")
             .or_else(|| self.get("redirect"));
-        if let Some(page) = page.filter(|page| is_page(page)) {
+        if let Some(page) = page.filter(|page| is_redirect_url(page)) {
             return SuccessAction::Redirect(page.to_owned());
         }
         match self.get("success_action_status") {
@@ -206,7 +206,7 @@ impl Form {
 
 /// Returns the header that corresponds to a field.
 fn header_of(field: &str) -> Option<HeaderName> {
-    const OF_THE_SIGNATURE: [&str; 8] = [
+    const SIGNATURE_FIELDS: [&str; 8] = [
         "x-amz-algorithm",
         "x-amz-content-sha256",
         "x-amz-credential",
@@ -225,7 +225,7 @@ fn header_of(field: &str) -> Option<HeaderName> {
         "content-language" => Some(CONTENT_LANGUAGE),
         "content-md5" => Some(header::CONTENT_MD5),
         "expires" => Some(EXPIRES),
-        field if field.starts_with("x-amz-") && !OF_THE_SIGNATURE.contains(&field) => {
+        field if field.starts_with("x-amz-") && !SIGNATURE_FIELDS.contains(&field) => {
             HeaderName::from_bytes(field.as_bytes()).ok()
         }
         _ => None,
@@ -234,7 +234,7 @@ fn header_of(field: &str) -> Option<HeaderName> {
 
 /// Returns whether the text is a URL to which a browser can be redirected. As at AWS, any other
 /// value is treated as absent.
-fn is_page(text: &str) -> bool {
+fn is_redirect_url(text: &str) -> bool {
     let is_web = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
     !text.contains('#')
         && text.bytes().all(|b| b.is_ascii_graphic())

@@ -204,7 +204,7 @@ impl Policy {
         };
         match fields
             .iter()
-            .find(|(name, _)| !is_free(name) && !covered(name))
+            .find(|(name, _)| !needs_no_condition(name) && !covered(name))
         {
             None => Ok(()),
             Some((name, _)) => Err(denied(format!("Extra input fields: {name}"))),
@@ -227,7 +227,7 @@ impl Condition {
 
 /// Returns whether a field needs no condition: the policy, its signature, the file, and `x-ignore-`
 /// fields.
-fn is_free(name: &str) -> bool {
+fn needs_no_condition(name: &str) -> bool {
     matches!(
         name,
         "policy" | "x-amz-signature" | "awsaccesskeyid" | "signature" | "file"

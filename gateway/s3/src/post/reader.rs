@@ -33,7 +33,7 @@ pub struct FormReader {
     raw: Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>,
     buffer: BytesMut,
     /// Bytes of the body that are not in the buffer yet.
-    to_come: u64,
+    unread_len: u64,
     /// `\r\n--BOUNDARY`.
     delimiter: Vec<u8>,
 }
@@ -41,7 +41,7 @@ pub struct FormReader {
 impl std::fmt::Debug for FormReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("FormReader")
-            .field("to_come", &self.to_come)
+            .field("to_come", &self.unread_len)
             .finish_non_exhaustive()
     }
 }
@@ -72,13 +72,13 @@ impl FormReader {
     {
         let parameters = parameters(head).ok_or_else(Self::no_form)?;
         let boundary = boundary(parameters).ok_or_else(malformed)?;
-        let to_come = content_length(head)
+        let unread_len = content_length(head)
             .ok_or_else(|| S3Error::new(ErrorCode::MissingContentLength).closing())?;
         Ok(Self {
             raw: Box::pin(raw),
             // A delimiter includes the preceding CRLF, which the first delimiter lacks.
             buffer: BytesMut::from(&b"\r\n"[..]),
-            to_come,
+            unread_len,
             delimiter: [b"\r\n--", boundary.as_bytes()].concat(),
         })
     }
@@ -137,7 +137,7 @@ impl FormReader {
 
     /// Returns the maximum length of the file: the remaining bytes minus the closing delimiter.
     pub fn file_len_at_most(&self) -> Option<u64> {
-        let left = self.buffer.len() as u64 + self.to_come;
+        let left = self.buffer.len() as u64 + self.unread_len;
         left.checked_sub(self.delimiter.len() as u64 + 2)
     }
 
@@ -168,10 +168,10 @@ impl FormReader {
 
     /// Reads the rest of the form after the file. Any further fields are ignored.
     async fn end(&mut self) -> Result<(), S3Error> {
-        if self.buffer.len() as u64 + self.to_come > MAX_BEHIND_FILE {
+        if self.buffer.len() as u64 + self.unread_len > MAX_BEHIND_FILE {
             return Err(malformed());
         }
-        while self.to_come > 0 {
+        while self.unread_len > 0 {
             self.more().await?;
         }
         if let Some(frame) = self.raw.frame().await
@@ -255,14 +255,14 @@ impl FormReader {
 
     async fn more(&mut self) -> Result<(), S3Error> {
         let Some(frame) = self.raw.frame().await else {
-            return Err(match self.to_come {
+            return Err(match self.unread_len {
                 0 => malformed(),
                 _ => S3Error::new(ErrorCode::IncompleteBody).closing(),
             });
         };
         let data = frame.map_err(broken)?.into_data().unwrap_or_default();
-        self.to_come = self
-            .to_come
+        self.unread_len = self
+            .unread_len
             .checked_sub(data.len() as u64)
             .ok_or_else(malformed)?;
         self.buffer.extend_from_slice(&data);

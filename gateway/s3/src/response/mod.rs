@@ -201,20 +201,20 @@ pub fn get_object_attributes(
 
 /// The response of PutObjectTagging.
 pub fn put_object_tagging(output: &ObjectTaggingOutput) -> Response<ResponseBody> {
-    of_version(bare(StatusCode::OK), output)
+    with_version_id(bare(StatusCode::OK), output)
 }
 
 /// The response of GetObjectTagging.
 pub fn get_object_tagging(output: &ObjectTaggingOutput) -> Response<ResponseBody> {
-    of_version(document(xml::tags::tagging_document(&output.tags)), output)
+    with_version_id(document(xml::tags::tagging_document(&output.tags)), output)
 }
 
 /// The response of DeleteObjectTagging.
 pub fn delete_object_tagging(output: &ObjectTaggingOutput) -> Response<ResponseBody> {
-    of_version(bare(StatusCode::NO_CONTENT), output)
+    with_version_id(bare(StatusCode::NO_CONTENT), output)
 }
 
-fn of_version(
+fn with_version_id(
     mut response: Response<ResponseBody>,
     output: &ObjectTaggingOutput,
 ) -> Response<ResponseBody> {

@@ -48,14 +48,17 @@ impl Route {
         let query = Query::parse(head.uri.query().unwrap_or_default())?;
         let level = level(&target);
         let verb = verb(&head.method).ok_or_else(|| method_not_allowed(&head.method, level))?;
-        let copies = names_a_copy(head, &query);
+        let copies = has_copy_source(head, &query);
         let kind = find(verb, level, &query, copies, &head.method)?;
         if let Some(name) = names::not_understood(head, verb, level, &query) {
             return Err(not_implemented(name));
         }
         // SDKs name the intended operation in `x-id`, which must agree with the route.
-        if let Some(asked) = query.get("x-id")?.filter(|asked| *asked != kind.name()) {
-            return Err(not_implemented(asked));
+        if let Some(requested) = query
+            .get("x-id")?
+            .filter(|requested| *requested != kind.name())
+        {
+            return Err(not_implemented(requested));
         }
         if kind == OperationKind::ListObjectsV2 && query.get("list-type")? != Some("2") {
             let value = query.get("list-type")?.unwrap_or_default();
@@ -104,7 +107,7 @@ fn verb(method: &Method) -> Option<Verb> {
 
 /// Returns whether the request has a copy source, in a header or hoisted into the query by a
 /// presigner.
-fn names_a_copy(head: &Parts, query: &Query) -> bool {
+fn has_copy_source(head: &Parts, query: &Query) -> bool {
     head.headers.contains_key(header::COPY_SOURCE)
         || query
             .iter()
@@ -118,39 +121,39 @@ fn find(
     copies: bool,
     method: &Method,
 ) -> Result<OperationKind, S3Error> {
-    let words: Vec<&str> = query
+    let subresources: Vec<&str> = query
         .iter()
         .map(|(name, _)| name)
-        .filter(|name| is_word(name))
+        .filter(|name| is_subresource(name))
         .collect();
-    let asks_for = |entry: &&Entry| {
+    let is_selected = |entry: &&Entry| {
         entry.verb == verb
             && entry.level == level
             // A copy source matters only for a PUT of an object, and is ignored elsewhere.
             && (entry.copies == copies || verb != Verb::Put || level != Level::Object)
             && entry.words.iter().all(|word| query.has(word))
-            && words.iter().all(|word| entry.words.contains(word) || entry.optional.contains(word))
+            && subresources.iter().all(|word| entry.words.contains(word) || entry.optional.contains(word))
     };
-    if let Some(entry) = OPERATIONS.iter().find(asks_for) {
+    if let Some(entry) = OPERATIONS.iter().find(is_selected) {
         return entry.built.ok_or_else(|| not_implemented(entry.name));
     }
     let exists = OPERATIONS
         .iter()
         .any(|entry| entry.verb == verb && entry.level == level);
-    if words.is_empty() && !exists {
+    if subresources.is_empty() && !exists {
         return Err(method_not_allowed(method, level));
     }
-    let asked = if words.is_empty() {
+    let requested = if subresources.is_empty() {
         method.as_str().to_owned()
     } else {
-        words.join("&")
+        subresources.join("&")
     };
-    Err(not_implemented(&asked))
+    Err(not_implemented(&requested))
 }
 
 /// Returns whether `name` is a sub-resource, ignoring case. `?ACL` then matches no entry and gets
 /// 501, whereas ignoring it would run an unintended operation.
-fn is_word(name: &str) -> bool {
+fn is_subresource(name: &str) -> bool {
     WORDS.iter().any(|word| word.eq_ignore_ascii_case(name))
 }
 

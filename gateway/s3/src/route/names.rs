@@ -3,7 +3,7 @@
 use http::request::Parts;
 
 use super::table::{Level, Verb};
-use super::{Query, is_word};
+use super::{Query, is_subresource};
 use crate::head::is_hoisted;
 use crate::header;
 use crate::sigv4::is_signed;
@@ -38,7 +38,7 @@ const PARAMETERS: &[&str] = &[
 const REPEATED_BY_VERSION_2: [&str; 2] = ["content-md5", "content-type"];
 
 /// The parameters of a request that is signed by Signature Version 2.
-const OF_VERSION_2: [&str; 3] = ["awsaccesskeyid", "expires", "signature"];
+const VERSION_2_PARAMETERS: [&str; 3] = ["awsaccesskeyid", "expires", "signature"];
 
 /// Prefixes of conditions and of Holdfast's options, which are never an application's own
 /// parameters.
@@ -66,9 +66,9 @@ pub(super) fn not_understood<'q>(
         // guarantee would be silently lost.
         (lower.starts_with("x-") && (is_read || !lower.starts_with("x-holdfast-")))
             || lower.starts_with("response-")
-            || is_word(name)
+            || is_subresource(name)
             || PARAMETERS.contains(&lower.as_str())
-            || OF_VERSION_2.contains(&lower.as_str())
+            || VERSION_2_PARAMETERS.contains(&lower.as_str())
             || (is_version_2 && REPEATED_BY_VERSION_2.contains(&lower.as_str()))
             || (is_presigned && is_hoisted(&lower))
             // Operations are selected by names without a value. Web pages add names with values to

@@ -20,10 +20,10 @@ pub(super) struct Claim<'r> {
 impl<'r> Claim<'r> {
     pub(super) fn of(headers: &'r HeaderMap, query: &'r Query) -> Result<Self, AuthError> {
         match headers.get(AUTHORIZATION) {
-            Some(value) => Self::of_header(value.to_str().unwrap_or_default()).ok_or_else(|| {
+            Some(value) => Self::from_header(value.to_str().unwrap_or_default()).ok_or_else(|| {
                 malformed("AWS authorization header is invalid.  Expected AwsAccessKeyId:signature")
             }),
-            None => Self::of_query(query).ok_or_else(|| {
+            None => Self::from_query(query).ok_or_else(|| {
                 malformed(
                     "Query-string authentication requires the Signature, Expires and \
                      AWSAccessKeyId parameters, each of them once",
@@ -32,7 +32,7 @@ impl<'r> Claim<'r> {
         }
     }
 
-    fn of_header(value: &'r str) -> Option<Self> {
+    fn from_header(value: &'r str) -> Option<Self> {
         let (access_key, signature) = value.strip_prefix("AWS ")?.rsplit_once(':')?;
         Some(Self {
             access_key,
@@ -41,7 +41,7 @@ impl<'r> Claim<'r> {
         })
     }
 
-    fn of_query(query: &'r Query) -> Option<Self> {
+    fn from_query(query: &'r Query) -> Option<Self> {
         let single = |name| query.get(name).ok().flatten();
         Some(Self {
             access_key: single("AWSAccessKeyId")?,

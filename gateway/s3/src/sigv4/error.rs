@@ -157,7 +157,7 @@ pub enum AuthError {
 
 impl From<AuthError> for S3Error {
     fn from(error: AuthError) -> Self {
-        let answer = Self::message(code(&error), error.to_string());
+        let s3_error = Self::message(code(&error), error.to_string());
         match error {
             AuthError::HeaderMalformed {
                 expected_region: Some(region),
@@ -166,26 +166,26 @@ impl From<AuthError> for S3Error {
             | AuthError::QueryMalformed {
                 expected_region: Some(region),
                 ..
-            } => answer.with("Region", region),
+            } => s3_error.with("Region", region),
             AuthError::FormMalformed {
                 field,
                 value,
                 expected_region,
                 ..
             } => {
-                let answer = answer
+                let s3_error = s3_error
                     .with("ArgumentName", field)
                     .with("ArgumentValue", value);
                 match expected_region {
-                    Some(region) => answer.with("Region", region),
-                    None => answer,
+                    Some(region) => s3_error.with("Region", region),
+                    None => s3_error,
                 }
             }
             AuthError::TimeTooSkewed {
                 request_time,
                 server_time_ms,
                 max_skew_ms,
-            } => answer
+            } => s3_error
                 .with("RequestTime", request_time)
                 .with("ServerTime", Timestamp::from_ms(server_time_ms).iso8601())
                 .with("MaxAllowedSkewMilliseconds", max_skew_ms.to_string()),
@@ -193,7 +193,7 @@ impl From<AuthError> for S3Error {
                 expires_secs,
                 expired_at_secs,
                 server_time_ms,
-            } => answer
+            } => s3_error
                 .with("X-Amz-Expires", expires_secs.to_string())
                 .with(
                     "Expires",
@@ -203,17 +203,19 @@ impl From<AuthError> for S3Error {
             AuthError::Version2Expired {
                 expires_ms,
                 server_time_ms,
-            } => answer
+            } => s3_error
                 .with("Expires", Timestamp::from_ms(expires_ms).iso8601())
                 .with("ServerTime", Timestamp::from_ms(server_time_ms).iso8601()),
-            AuthError::HeadersNotSigned { headers } => answer.with("HeadersNotSigned", headers),
+            AuthError::HeadersNotSigned { headers } => s3_error.with("HeadersNotSigned", headers),
             AuthError::SignatureMismatch { access_key, signed } => signed.into_iter().fold(
-                answer.with("AWSAccessKeyId", access_key),
-                |answer, (element, text)| answer.with(element, text),
+                s3_error.with("AWSAccessKeyId", access_key),
+                |s3_error, (element, text)| s3_error.with(element, text),
             ),
-            AuthError::UnknownAccessKey { access_key } => answer.with("AWSAccessKeyId", access_key),
+            AuthError::UnknownAccessKey { access_key } => {
+                s3_error.with("AWSAccessKeyId", access_key)
+            }
             AuthError::Store(cause) => Self::new(ErrorCode::ServiceUnavailable).because(cause),
-            _ => answer,
+            _ => s3_error,
         }
     }
 }

@@ -101,7 +101,7 @@ fn filter(mut element: Element) -> Result<Filter, S3Error> {
         let value = rule.require_text("Value")?;
         rule.finish()?;
         is_capitalized |= name.starts_with(char::is_uppercase);
-        let place = match name.to_ascii_lowercase().as_str() {
+        let slot = match name.to_ascii_lowercase().as_str() {
             "prefix" => &mut prefix,
             "suffix" => &mut suffix,
             _ => {
@@ -112,7 +112,7 @@ fn filter(mut element: Element) -> Result<Filter, S3Error> {
                 ));
             }
         };
-        if place.replace(value).is_some() {
+        if slot.replace(value).is_some() {
             return Err(S3Error::invalid_argument(
                 "Cannot specify more than one prefix rule or more than one suffix rule in a filter.",
                 "FilterRule.Name",

@@ -37,13 +37,13 @@ impl FromRequest for PutBucketReplicationInput {
     }
 }
 
-struct Parsed {
+struct ParsedRule {
     priority: Option<u32>,
-    place: Place,
+    target: RuleTarget,
     rule: LinkRule,
 }
 
-enum Place {
+enum RuleTarget {
     Region(String),
     Bucket(Destination),
 }
@@ -83,7 +83,7 @@ fn configuration(bucket: BucketName, body: &[u8]) -> Result<PutBucketReplication
             });
         }
     });
-    let (rules, routes) = by_place(rules);
+    let (rules, routes) = group_by_destination(rules);
     if routes.len() > MAX_DESTINATIONS {
         return Err(S3Error::invalid_request(format!(
             "A bucket replicates to at most {MAX_DESTINATIONS} other buckets."
@@ -97,19 +97,19 @@ fn configuration(bucket: BucketName, body: &[u8]) -> Result<PutBucketReplication
     })
 }
 
-fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
-    let (mut of_regions, mut routes) = (Vec::new(), Vec::<RoutePlan>::new());
-    for Parsed { place, rule, .. } in rules {
-        match place {
-            Place::Region(_) if rule.is_disabled => {}
-            Place::Region(region) => of_regions.push(ReplicationRule {
+fn group_by_destination(rules: Vec<ParsedRule>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
+    let (mut region_rules, mut routes) = (Vec::new(), Vec::<RoutePlan>::new());
+    for ParsedRule { target, rule, .. } in rules {
+        match target {
+            RuleTarget::Region(_) if rule.is_disabled => {}
+            RuleTarget::Region(region) => region_rules.push(ReplicationRule {
                 region,
                 prefix: rule.prefix,
                 tags: rule.tags,
                 minutes: rule.objective_seconds.map(|seconds| (seconds / 60) as u32),
                 existing_objects: rule.from_ms.is_none(),
             }),
-            Place::Bucket(destination) => {
+            RuleTarget::Bucket(destination) => {
                 match routes.iter_mut().find(|it| it.destination == destination) {
                     Some(route) => route.rules.push(rule),
                     None => routes.push(RoutePlan {
@@ -123,7 +123,7 @@ fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
             }
         }
     }
-    (of_regions, routes)
+    (region_rules, routes)
 }
 
 /// Takes the id of each rule. A rule without an id gets a generated one, as at AWS.
@@ -146,7 +146,7 @@ fn take_ids(rules: &mut [Element]) -> Result<Vec<String>, S3Error> {
     Ok(ids)
 }
 
-fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
+fn rule(mut element: Element, bucket: &BucketName) -> Result<ParsedRule, S3Error> {
     let is_enabled = status(&mut element)?;
     let priority = element.take_text("Priority")?;
     let priority = priority
@@ -167,8 +167,8 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
     }
     let to = element.require("Destination")?;
     element.finish()?;
-    let (place, rule) = destination(to, bucket)?;
-    if let Place::Bucket(_) = place {
+    let (target, rule) = destination(to, bucket)?;
+    if let RuleTarget::Bucket(_) = target {
         if modifies_replicas {
             let message = "Changes to the tags and the lock of a replica are not sent back: disable ReplicaModifications.";
             return Err(S3Error::not_implemented(message).with("Element", "ReplicaModifications"));
@@ -193,9 +193,9 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
         is_disabled: !is_enabled,
         ..rule
     };
-    Ok(Parsed {
+    Ok(ParsedRule {
         priority,
-        place,
+        target,
         rule,
     })
 }
@@ -232,24 +232,27 @@ fn selection(rule: &mut Element) -> Result<(String, BTreeMap<String, String>), S
 
 /// Reads a Destination. Returns the target region or bucket, and a rule with the storage class and
 /// `ReplicationTime`.
-fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, LinkRule), S3Error> {
-    let place = place_of(element.require_text("Bucket")?.trim(), bucket)?;
+fn destination(
+    mut element: Element,
+    bucket: &BucketName,
+) -> Result<(RuleTarget, LinkRule), S3Error> {
+    let target = parse_destination_arn(element.require_text("Bucket")?.trim(), bucket)?;
     let class = element.take_text("StorageClass")?.unwrap_or_default();
     let class = Some(class.trim())
         .filter(|it| !["", "STANDARD"].contains(it))
         .map(StorageClass::parse)
         .transpose()?;
-    let (is_region, reason) = match place {
-        Place::Region(_) => (
+    let (is_region, reason) = match target {
+        RuleTarget::Region(_) => (
             true,
             "An object has the same storage class, owner and encryption in all regions",
         ),
-        Place::Bucket(_) => (
+        RuleTarget::Bucket(_) => (
             false,
             "A replica belongs to the account that writes it, and gets the destination's default encryption",
         ),
     };
-    for (name, is_asked) in [
+    for (name, is_requested) in [
         ("StorageClass", is_region && class.is_some()),
         (
             "AccessControlTranslation",
@@ -260,7 +263,7 @@ fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, Link
             element.take("EncryptionConfiguration")?.is_some(),
         ),
     ] {
-        if is_asked {
+        if is_requested {
             let message = format!("{reason}: leave out {name}.");
             return Err(S3Error::not_implemented(message).with("Element", name));
         }
@@ -285,7 +288,7 @@ fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, Link
         objective_seconds: objective.map(|minutes| u64::from(minutes) * 60),
         ..LinkRule::default()
     };
-    Ok((place, rule))
+    Ok((target, rule))
 }
 
 /// Parses a destination ARN.
@@ -293,7 +296,7 @@ fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, Link
 /// A region is written `arn:aws:s3:REGION::BUCKET`, or `arn:aws:s3:::BUCKET@REGION` for tools that
 /// accept only AWS's names in an ARN's region field. Another bucket is written `arn:aws:s3:::OTHER`
 /// or `arn:aws:s3:::LINK/OTHER`.
-fn place_of(arn: &str, bucket: &BucketName) -> Result<Place, S3Error> {
+fn parse_destination_arn(arn: &str, bucket: &BucketName) -> Result<RuleTarget, S3Error> {
     let advice = format!(
         "Write arn:aws:s3:::{}@REGION for a region, arn:aws:s3:::BUCKET for another bucket of this store, \
          or arn:aws:s3:::LINK/BUCKET for a bucket at a link.",
@@ -325,7 +328,7 @@ fn place_of(arn: &str, bucket: &BucketName) -> Result<Place, S3Error> {
         {
             return Err(invalid("Invalid ARN."));
         }
-        return Ok(Place::Bucket(Destination {
+        return Ok(RuleTarget::Bucket(Destination {
             link: link.map(str::to_owned),
             bucket: name.to_owned(),
         }));
@@ -333,7 +336,7 @@ fn place_of(arn: &str, bucket: &BucketName) -> Result<Place, S3Error> {
     if region.is_empty() {
         return Err(invalid("The destination names no region."));
     }
-    Ok(Place::Region(region.to_owned()))
+    Ok(RuleTarget::Region(region.to_owned()))
 }
 
 /// Returns whether an optional child that has only a `Status` is enabled.

@@ -9,18 +9,18 @@ use crate::op::{TagSet, Tagged};
 ///
 /// # Errors
 /// `MalformedXML`; as [`TagSet::new`].
-pub fn tagging(body: &[u8], of: Tagged) -> Result<TagSet, S3Error> {
+pub fn tagging(body: &[u8], resource: Tagged) -> Result<TagSet, S3Error> {
     let mut root = Element::parse(body, "Tagging")?;
     let set = root.take("TagSet")?;
     root.finish()?;
-    set.map_or_else(|| Ok(TagSet::default()), |set| tag_set(set, of))
+    set.map_or_else(|| Ok(TagSet::default()), |set| tag_set(set, resource))
 }
 
 /// Reads the Tag children of an element.
 ///
 /// # Errors
 /// `MalformedXML`; as [`TagSet::new`].
-pub fn tag_set(mut set: Element, of: Tagged) -> Result<TagSet, S3Error> {
+pub fn tag_set(mut set: Element, resource: Tagged) -> Result<TagSet, S3Error> {
     let tags = set.take_all("Tag");
     set.finish()?;
     let pairs = tags
@@ -31,7 +31,7 @@ pub fn tag_set(mut set: Element, of: Tagged) -> Result<TagSet, S3Error> {
             Ok(pair)
         })
         .collect::<Result<Vec<_>, S3Error>>()?;
-    TagSet::new(pairs, of)
+    TagSet::new(pairs, resource)
 }
 
 /// The response of GetObjectTagging and GetBucketTagging.

@@ -58,7 +58,7 @@ impl Checker<'_> {
             return key.or_else(|| Key::find("jwt:CLAIM"));
         }
         let mut impact = self.unmatched(holds_if_absent);
-        let cause = if key.is_some() || names::is_of_other_service(text) {
+        let cause = if key.is_some() || names::belongs_to_aws_only_service(text) {
             let result = if holds_if_absent { "always" } else { "never" };
             format!(
                 "no request to Holdfast has `{text}`, so this {result} matches; use another key"

@@ -94,7 +94,7 @@ fn has_unused_action(action: &Pattern) -> bool {
     let text = action.text();
     matched(action, &UNUSED_ACTIONS).next().is_some()
         || (matched(action, &USED_ACTIONS).next().is_none()
-            && (names::is_of_other_service(text) || has_refused_action(text)))
+            && (names::belongs_to_aws_only_service(text) || has_refused_action(text)))
 }
 
 fn names_nothing(resource: &Pattern) -> bool {

@@ -52,7 +52,7 @@ impl Key {
 }
 
 /// Whether an action or key belongs to a service that only AWS has.
-pub(super) fn is_of_other_service(name: &str) -> bool {
+pub(super) fn belongs_to_aws_only_service(name: &str) -> bool {
     let service = name.split(':').next().unwrap_or_default();
     OTHER_SERVICES
         .iter()

@@ -40,10 +40,11 @@ impl Checker<'_> {
             self.check_variables(element, resource, resources.is_negated);
             if let Some(reason) = self.mistake_in(resource) {
                 let text = resource.text();
-                let impact = match names::is_of_other_service(text.trim_start_matches("arn:aws:")) {
-                    true => Impact::Harmless,
-                    false => self.unmatched(resources.is_negated),
-                };
+                let impact =
+                    match names::belongs_to_aws_only_service(text.trim_start_matches("arn:aws:")) {
+                        true => Impact::Harmless,
+                        false => self.unmatched(resources.is_negated),
+                    };
                 self.warn(element, impact, &format!("`{text}` {reason}"));
             } else if let Some(owner) = owner(resource) {
                 self.check_exists(element, &owner, resources.is_negated);
@@ -53,7 +54,7 @@ impl Checker<'_> {
             && !resources.is_negated
             && !self.statement.actions.is_negated
         {
-            self.check_fit();
+            self.check_actions_fit_resources();
         }
     }
 
@@ -107,7 +108,7 @@ impl Checker<'_> {
     }
 
     /// Warns about each action whose form of resource the statement does not list.
-    fn check_fit(&mut self) {
+    fn check_actions_fit_resources(&mut self) {
         let mut forms: Vec<_> = self
             .statement
             .resources

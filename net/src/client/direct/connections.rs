@@ -85,7 +85,7 @@ impl Connections {
 
     pub(super) fn keep_ready(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        for _ in state.connections()..KEPT {
+        for _ in state.connections()..READY_CONNECTIONS {
             self.open(&mut state, Origin::KeptReady);
         }
     }
@@ -95,7 +95,9 @@ impl Connections {
         if (state.idle.back()).is_some_and(|it| matches!(it.origin, Origin::Returned)) {
             return;
         }
-        for _ in state.connections()..MAX_GROWN.min(GROWTH * (state.requests + 1)) {
+        for _ in
+            state.connections()..MAX_GROWN_CONNECTIONS.min(GROWTH_FACTOR * (state.requests + 1))
+        {
             let Ok(permit) = GROWTH_PERMITS.try_acquire() else {
                 return;
             };
@@ -122,7 +124,7 @@ impl Connections {
         state.opening += 1;
         let pool = Arc::clone(self);
         tokio::spawn(async move {
-            let _turn = pool.connector.opening.acquire().await;
+            let _handshake_permit = pool.connector.opening.acquire().await;
             if matches!(origin, Origin::OpenedForWaiter) && pool.state.lock().cancel_surplus() {
                 return;
             }
@@ -202,12 +204,12 @@ const BUFFER_BYTES: usize = 8 << 10;
 /// A distant region has hundreds of small reads in flight.
 const MAX_IDLE: usize = 512;
 /// Connections that are ready for the first requests of a transfer.
-const KEPT: usize = 2;
+const READY_CONNECTIONS: usize = 2;
 /// The window of reads from a distant server grows by up to this factor in a round trip.
-const GROWTH: usize = 8;
+const GROWTH_FACTOR: usize = 8;
 /// A pool with this many connections opens no spare ones, because a transfer then grows by larger
 /// reads and not by more reads.
-const MAX_GROWN: usize = 64;
+const MAX_GROWN_CONNECTIONS: usize = 64;
 /// The spares that all pools of a process may have for growth, whatever the number of servers.
 static GROWTH_PERMITS: Semaphore = Semaphore::const_new(192);
 
@@ -219,7 +221,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::client::{Connector, OPENING_AT_ONCE};
+    use crate::client::{Connector, MAX_CONCURRENT_HANDSHAKES};
     use crate::wire::Wire;
 
     /// The kernel completes the handshakes, so the listener need not accept.
@@ -244,7 +246,10 @@ mod tests {
     async fn the_oldest_waiter_gets_a_returned_connection_and_needless_handshakes_are_cancelled() {
         let (pool, _listener) = pool().await;
         let (connection, lease) = pool.take().await.unwrap();
-        let turns = pool.connector.opening.acquire_many(OPENING_AT_ONCE as u32);
+        let turns = pool
+            .connector
+            .opening
+            .acquire_many(MAX_CONCURRENT_HANDSHAKES as u32);
         let turns = turns.await.unwrap();
         assert!(pool.take().now_or_never().is_none(), "a cancelled request");
         let (mut older, mut newer) = (pin!(pool.take()), pin!(pool.take()));
@@ -262,7 +267,11 @@ mod tests {
         let (pool, _listener) = pool().await;
         (0..3).for_each(|_| pool.keep_ready());
         let mut running = Vec::new();
-        for (requests, open) in [(2, KEPT), (14, 2 * GROWTH), (48, MAX_GROWN)] {
+        for (requests, open) in [
+            (2, READY_CONNECTIONS),
+            (14, 2 * GROWTH_FACTOR),
+            (48, MAX_GROWN_CONNECTIONS),
+        ] {
             assert_eq!(running.len() + idle(&pool).await, open);
             for _ in 0..requests {
                 pool.prepare_growth();

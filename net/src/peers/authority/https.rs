@@ -13,7 +13,7 @@ use time::Duration;
 use zeroize::Zeroizing;
 
 use super::{
-    ALGORITHM, Authority, AuthorityError, Issued, ROOT, authority_params, life_or, params,
+    ALGORITHM, Authority, AuthorityError, Issued, ROOT, authority_params, lifetime_or, params,
 };
 
 impl Authority {
@@ -22,7 +22,7 @@ impl Authority {
     /// # Errors
     /// If `cluster` is not valid in a certificate.
     pub fn create_for_https(cluster: &str) -> Result<Zeroizing<String>, AuthorityError> {
-        Self::self_signed(&authority_params(cluster, ROOT, ROOT_LIFE)?)
+        Self::self_signed(&authority_params(cluster, ROOT, ROOT_LIFETIME)?)
     }
 
     /// Creates an issuer for `domains`, their subdomains and any IP address. Its certificate lists `domains` as its names.
@@ -35,7 +35,7 @@ impl Authority {
     ) -> Result<Zeroizing<String>, AuthorityError> {
         assert!(!domains.is_empty(), "no constraint would permit all names");
         let key = KeyPair::generate_for(ALGORITHM)?;
-        let mut params = authority_params(&self.certificate.cluster, "issuer", ROOT_LIFE)?;
+        let mut params = authority_params(&self.certificate.cluster, "issuer", ROOT_LIFETIME)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.subject_alt_names.extend(alternative_names(domains)?);
         let permitted = domains.iter().cloned().map(GeneralSubtree::DnsName);
@@ -53,8 +53,8 @@ impl Authority {
     /// If this issuer has expired, or a host is invalid.
     pub fn issue_for_https(&self, hosts: &[String]) -> Result<Issued, AuthorityError> {
         let key = KeyPair::generate_for(ALGORITHM)?;
-        let life = life_or("HOLDFAST_TEST_HTTPS_SECONDS", SERVER_LIFE);
-        let mut params = params(&self.certificate.cluster, None, life)?;
+        let lifetime = lifetime_or("HOLDFAST_TEST_HTTPS_SECONDS", SERVER_LIFETIME);
+        let mut params = params(&self.certificate.cluster, None, lifetime)?;
         params.subject_alt_names = alternative_names(hosts)?;
         params.distinguished_name = DistinguishedName::new();
         let name = &mut params.distinguished_name;
@@ -74,5 +74,5 @@ fn alternative_names(hosts: &[String]) -> Result<Vec<SanType>, rcgen::Error> {
 }
 
 /// A new root must be given to every client, so it outlives the machines.
-const ROOT_LIFE: Duration = Duration::days(30 * 365);
-const SERVER_LIFE: Duration = Duration::days(90);
+const ROOT_LIFETIME: Duration = Duration::days(30 * 365);
+const SERVER_LIFETIME: Duration = Duration::days(90);

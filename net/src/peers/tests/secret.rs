@@ -46,12 +46,12 @@ fn an_identity_shows_no_secret() {
     let line = cluster.secret.line();
     let secret = line.split_whitespace().last().unwrap();
     let client = cluster.client(PeerRole::Gateway, "g1");
-    let shown = format!("{client:?} {:?}", signed(&client, "n1"));
+    let presented = format!("{client:?} {:?}", signed(&client, "n1"));
     assert!(
-        shown.contains("g1") && !shown.contains(&secret[..8]),
-        "{shown}"
+        presented.contains("g1") && !presented.contains(&secret[..8]),
+        "{presented}"
     );
-    assert!(!shown.contains("holdfast-1 "), "{shown}");
+    assert!(!presented.contains("holdfast-1 "), "{presented}");
 }
 
 fn signed(by: &PeerIdentity, node: &str) -> Parts {

@@ -213,7 +213,7 @@ async fn a_client_talks_to_the_node_that_it_meant_and_to_no_other() {
     let gateway = serve_peers(&cluster.join("gateway/g2")).await;
     let foreign = serve_peers(&Cluster::new("c1").join("node/n1")).await;
     assert!(Connection::open(&client, "n1", n1).await.is_ok());
-    for (meant, at, reason) in [
+    for (expected, at, reason) in [
         ("n2", n1, "expected node/n2, but the peer is node/n1"),
         (
             "g2",
@@ -222,7 +222,7 @@ async fn a_client_talks_to_the_node_that_it_meant_and_to_no_other() {
         ),
         ("n1", foreign, "UnknownIssuer"),
     ] {
-        let refused = Connection::open(&client, meant, at).await.err().unwrap();
+        let refused = Connection::open(&client, expected, at).await.err().unwrap();
         assert!(refused.to_string().contains(reason), "{refused}");
     }
     cluster.revoke("gateway/g1", "node/n1");

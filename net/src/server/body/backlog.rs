@@ -16,7 +16,7 @@ const SLOW_BACKLOG_BYTES: u64 = 64 << 10;
 const LONG_WAIT: Duration = Duration::from_millis(100);
 /// A client that has read this much without a long wait counts as fast. The socket buffers alone
 /// hold less.
-const PROOF_BYTES: u64 = 2 << 20;
+const FAST_CLIENT_BYTES: u64 = 2 << 20;
 
 /// The backlog of one connection. Only the connection's own task uses it.
 #[derive(Debug, Default)]
@@ -24,14 +24,14 @@ pub(crate) struct Backlog {
     /// Bytes given to hyper since the last complete flush.
     queued_bytes: AtomicU64,
     /// Bytes written to the socket since the last long wait.
-    prompt_bytes: AtomicU64,
+    bytes_since_stall: AtomicU64,
     body: AtomicWaker,
 }
 
 impl Backlog {
     /// Ready when the body may be asked for its next piece.
-    pub(super) fn poll_room(&self, cx: &Context<'_>) -> Poll<()> {
-        if self.prompt_bytes.load(Ordering::Relaxed) >= PROOF_BYTES
+    pub(super) fn poll_capacity(&self, cx: &Context<'_>) -> Poll<()> {
+        if self.bytes_since_stall.load(Ordering::Relaxed) >= FAST_CLIENT_BYTES
             || self.queued_bytes.load(Ordering::Relaxed) <= SLOW_BACKLOG_BYTES
         {
             return Poll::Ready(());
@@ -47,9 +47,9 @@ impl Backlog {
     /// Records that the socket accepted `bytes` after it was full for `waited`.
     pub(crate) fn wrote(&self, bytes: u64, waited: Duration) {
         if waited >= LONG_WAIT {
-            self.prompt_bytes.store(0, Ordering::Relaxed);
+            self.bytes_since_stall.store(0, Ordering::Relaxed);
         }
-        self.prompt_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes_since_stall.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Records that neither hyper nor TLS holds unsent bytes.
@@ -70,14 +70,14 @@ mod tests {
         let backlog = Backlog::default();
         let has_room = || {
             backlog
-                .poll_room(&Context::from_waker(Waker::noop()))
+                .poll_capacity(&Context::from_waker(Waker::noop()))
                 .is_ready()
         };
         backlog.queued(SLOW_BACKLOG_BYTES);
         assert!(has_room());
         backlog.queued(1);
         assert!(!has_room());
-        backlog.wrote(PROOF_BYTES, LONG_WAIT / 2);
+        backlog.wrote(FAST_CLIENT_BYTES, LONG_WAIT / 2);
         assert!(has_room());
         backlog.wrote(1, LONG_WAIT);
         assert!(!has_room());

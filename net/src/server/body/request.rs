@@ -17,8 +17,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::server::abort::AbortReason;
 use crate::server::limits::pressure::Pressure;
-use crate::server::limits::transfer_rate::{Judgement, MinimumRate, Pace};
-use crate::server::limits::{JUDGED_EVERY, Limits, MIN_BODY_BYTES_PER_SEC};
+use crate::server::limits::transfer_rate::{MinimumRate, RateCheck, RateMeter};
+use crate::server::limits::{Limits, MIN_BODY_BYTES_PER_SEC, RATE_CHECK_INTERVAL};
 
 /// Why a body ended early.
 #[derive(Debug, thiserror::Error)]
@@ -39,14 +39,14 @@ pub enum BodyError {
 pub struct RequestBody {
     /// `None` only during `drop`.
     incoming: Option<Incoming>,
-    pace: TimedPace,
+    meter: TimedRateMeter,
     state: Arc<BodyState>,
 }
 
 /// The state of a request body, shared between the service and the server.
 #[derive(Debug, Default)]
 pub(crate) struct BodyState {
-    touched: AtomicBool,
+    was_polled: AtomicBool,
     ended: AtomicBool,
     received_bytes: AtomicU64,
     /// Why the body ended early.
@@ -61,20 +61,20 @@ impl RequestBody {
         state
             .ended
             .store(incoming.is_end_stream(), Ordering::Relaxed);
-        let pace = TimedPace {
+        let meter = TimedRateMeter {
             pressure: limits.pressure.clone(),
-            usually: MinimumRate {
+            normal_minimum: MinimumRate {
                 idle_timeout: limits.body_idle_timeout,
                 window: limits.body_rate_window,
                 bytes_per_sec: MIN_BODY_BYTES_PER_SEC,
             },
-            pace: Pace::default(),
+            meter: RateMeter::default(),
             timer: None,
         };
         (
             Self {
                 incoming: Some(incoming),
-                pace,
+                meter,
                 state: Arc::clone(&state),
             },
             state,
@@ -83,8 +83,8 @@ impl RequestBody {
 
     /// Lets a trusted sender pause for up to `longest`, and send at any rate.
     pub const fn allow_pauses(&mut self, longest: Duration) {
-        self.pace.usually.idle_timeout = longest;
-        self.pace.usually.bytes_per_sec = 0;
+        self.meter.normal_minimum.idle_timeout = longest;
+        self.meter.normal_minimum.bytes_per_sec = 0;
     }
 }
 
@@ -93,8 +93,8 @@ impl BodyState {
         self.ended.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn touched(&self) -> bool {
-        self.touched.load(Ordering::Relaxed)
+    pub(crate) fn was_polled(&self) -> bool {
+        self.was_polled.load(Ordering::Relaxed)
     }
 
     pub(crate) fn received_bytes(&self) -> u64 {
@@ -122,9 +122,9 @@ impl Body for RequestBody {
         let Some(incoming) = &mut this.incoming else {
             return Poll::Ready(None);
         };
-        this.state.touched.store(true, Ordering::Relaxed);
+        this.state.was_polled.store(true, Ordering::Relaxed);
         let Poll::Ready(frame) = Pin::new(incoming).poll_frame(cx) else {
-            let reason = ready!(this.pace.poll_too_slow(cx));
+            let reason = ready!(this.meter.poll_too_slow(cx));
             this.state.abort_reason.get_or_init(|| reason);
             let received_bytes = this.state.received_bytes();
             return Poll::Ready(Some(Err(BodyError::TooSlow { received_bytes })));
@@ -139,7 +139,7 @@ impl Body for RequestBody {
             None => 0,
         };
         this.state.received_bytes.fetch_add(len, Ordering::Relaxed);
-        this.pace.pace.moved(Instant::now(), len);
+        this.meter.meter.record_progress(Instant::now(), len);
         if frame.is_none() {
             this.state.ended.store(true, Ordering::Relaxed);
         }
@@ -169,27 +169,27 @@ impl Drop for RequestBody {
 
 /// A rate check with a timer that wakes the task when the next check is due.
 #[derive(Debug)]
-struct TimedPace {
+struct TimedRateMeter {
     pressure: Pressure,
     /// The thresholds that apply without memory pressure.
-    usually: MinimumRate,
-    pace: Pace,
+    normal_minimum: MinimumRate,
+    meter: RateMeter,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl TimedPace {
+impl TimedRateMeter {
     /// Ready when the client has been too slow. Call it while no data is available.
     fn poll_too_slow(&mut self, cx: &mut Context<'_>) -> Poll<AbortReason> {
         loop {
             let now = Instant::now();
-            self.pace.waiting(now);
-            let (slowest, reason) = if self.pressure.is_there() {
+            self.meter.begin_wait(now);
+            let (minimum, reason) = if self.pressure.is_present() {
                 (MinimumRate::under_pressure(), AbortReason::UploadEvicted)
             } else {
-                (self.usually, AbortReason::SlowUpload)
+                (self.normal_minimum, AbortReason::SlowUpload)
             };
-            let deadline = match self.pace.judge(now, slowest) {
-                Some(Judgement::GoodUntil(deadline)) => deadline.min(now + JUDGED_EVERY),
+            let deadline = match self.meter.check_rate(now, minimum) {
+                Some(RateCheck::RecheckAt(deadline)) => deadline.min(now + RATE_CHECK_INTERVAL),
                 _ => return Poll::Ready(reason),
             };
             let timer = self

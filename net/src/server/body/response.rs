@@ -32,9 +32,9 @@ pub(crate) struct ResponseBody<B> {
 /// client is reading.
 #[derive(Debug)]
 struct Stream {
-    taking: Arc<StreamReadRate>,
+    read_rate: Arc<StreamReadRate>,
     /// The unsent rest of the service's last piece.
-    held: Bytes,
+    remainder: Bytes,
 }
 
 impl<B: Body> ResponseBody<B> {
@@ -45,9 +45,9 @@ impl<B: Body> ResponseBody<B> {
         Self {
             inner: Box::pin(inner),
             exchange,
-            stream: StreamReadRate::of_this_stream().map(|taking| Stream {
-                taking,
-                held: Bytes::new(),
+            stream: StreamReadRate::current().map(|read_rate| Stream {
+                read_rate,
+                remainder: Bytes::new(),
             }),
             is_producing: false,
         }
@@ -59,7 +59,7 @@ impl<B> Drop for ResponseBody<B> {
         if self
             .stream
             .as_ref()
-            .is_some_and(|it| it.taking.is_starved())
+            .is_some_and(|it| it.read_rate.is_too_slow())
         {
             self.exchange.aborted(AbortReason::SlowDownload);
         }
@@ -68,25 +68,27 @@ impl<B> Drop for ResponseBody<B> {
 
 impl Stream {
     /// Stores a piece from the service, and returns its first part.
-    fn cut(&mut self, piece: Bytes) -> Bytes {
-        self.held = piece;
+    fn split_first(&mut self, piece: Bytes) -> Bytes {
+        self.remainder = piece;
         self.next().unwrap_or_default()
     }
 
     /// Returns the next part of the stored piece.
     fn next(&mut self) -> Option<Bytes> {
-        if self.held.is_empty() {
+        if self.remainder.is_empty() {
             return None;
         }
-        let piece = self.held.split_to(self.held.len().min(H2_PIECE_BYTES));
-        self.taking.handed(piece.len() as u64);
+        let piece = self
+            .remainder
+            .split_to(self.remainder.len().min(H2_PIECE_BYTES));
+        self.read_rate.record_sent(piece.len() as u64);
         Some(piece)
     }
 }
 
 impl<B: Body<Data = Bytes>> ResponseBody<B> {
     /// Counts a frame that goes out. hyper polls no further after one that it knows to be the last.
-    fn hand_over(&mut self, frame: Frame<Bytes>) -> Frame<Bytes> {
+    fn record_frame(&mut self, frame: Frame<Bytes>) -> Frame<Bytes> {
         self.exchange
             .sent(frame.data_ref().map_or(0, Bytes::len) as u64);
         if frame.is_trailers() || self.is_end_stream() {
@@ -106,19 +108,19 @@ impl<B: Body<Data = Bytes>> Body for ResponseBody<B> {
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let this = &mut *self;
         if let Some(stream) = &mut this.stream {
-            stream.taking.asked();
+            stream.read_rate.record_poll();
             if let Some(piece) = stream.next() {
-                return Poll::Ready(Some(Ok(this.hand_over(Frame::data(piece)))));
+                return Poll::Ready(Some(Ok(this.record_frame(Frame::data(piece)))));
             }
         } else if !this.is_producing {
-            ready!(this.exchange.backlog().poll_room(cx));
+            ready!(this.exchange.backlog().poll_capacity(cx));
         }
         let polled = this.inner.as_mut().poll_frame(cx);
         this.is_producing = polled.is_pending();
         let frame = match ready!(polled) {
             Some(Ok(frame)) => frame,
             Some(Err(error)) => {
-                this.exchange.broke_off();
+                this.exchange.body_failed();
                 return Poll::Ready(Some(Err(error)));
             }
             None => {
@@ -127,26 +129,32 @@ impl<B: Body<Data = Bytes>> Body for ResponseBody<B> {
             }
         };
         let frame = match &mut this.stream {
-            Some(stream) => frame.map_data(|piece| stream.cut(piece)),
+            Some(stream) => frame.map_data(|piece| stream.split_first(piece)),
             None => frame,
         };
         let len = frame.data_ref().map_or(0, Bytes::len);
         this.exchange.backlog().queued(len as u64);
-        Poll::Ready(Some(Ok(this.hand_over(frame))))
+        Poll::Ready(Some(Ok(this.record_frame(frame))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.as_ref().is_none_or(|it| it.held.is_empty()) && self.inner.is_end_stream()
+        self.stream
+            .as_ref()
+            .is_none_or(|it| it.remainder.is_empty())
+            && self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let held = self.stream.as_ref().map_or(0, |it| it.held.len() as u64);
+        let remainder = self
+            .stream
+            .as_ref()
+            .map_or(0, |it| it.remainder.len() as u64);
         let inner = self.inner.size_hint();
         let mut hint = SizeHint::new();
         if let Some(upper) = inner.upper() {
-            hint.set_upper(upper + held);
+            hint.set_upper(upper + remainder);
         }
-        hint.set_lower(inner.lower() + held);
+        hint.set_lower(inner.lower() + remainder);
         hint
     }
 }

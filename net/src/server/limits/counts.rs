@@ -42,12 +42,12 @@ impl ClientKey {
 
 /// Counts per client and in total.
 #[derive(Debug)]
-struct Tally {
+struct Counts {
     by_client: HashMap<ClientKey, usize>,
     total: usize,
 }
 
-impl Tally {
+impl Counts {
     fn new() -> Self {
         Self {
             by_client: HashMap::new(),
@@ -55,7 +55,7 @@ impl Tally {
         }
     }
 
-    fn of(&self, client: ClientKey) -> usize {
+    fn count_for(&self, client: ClientKey) -> usize {
         self.by_client.get(&client).copied().unwrap_or(0)
     }
 
@@ -84,7 +84,7 @@ impl Tally {
 #[derive(Debug)]
 pub(crate) struct Requests {
     max: usize,
-    tally: Mutex<Tally>,
+    counts: Mutex<Counts>,
 }
 
 /// A request's slot, which is released when dropped.
@@ -98,19 +98,19 @@ impl Requests {
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
-            tally: Mutex::new(Tally::new()),
+            counts: Mutex::new(Counts::new()),
         })
     }
 
     /// Acquires a slot, if one is free. `client` is `None` if no per-client limit applies.
-    pub(crate) fn enter(self: &Arc<Self>, client: Option<ClientKey>) -> Option<RequestSlot> {
-        let mut tally = self.tally.lock();
-        let too_many_of_it =
-            client.is_some_and(|client| tally.of(client) >= share_of_one(self.max));
-        if tally.total >= self.max || too_many_of_it {
+    pub(crate) fn acquire(self: &Arc<Self>, client: Option<ClientKey>) -> Option<RequestSlot> {
+        let mut counts = self.counts.lock();
+        let exceeds_client_share =
+            client.is_some_and(|client| counts.count_for(client) >= client_share(self.max));
+        if counts.total >= self.max || exceeds_client_share {
             return None;
         }
-        tally.add(client);
+        counts.add(client);
         Some(RequestSlot {
             requests: Arc::clone(self),
             client,
@@ -120,7 +120,7 @@ impl Requests {
 
 impl Drop for RequestSlot {
     fn drop(&mut self) {
-        self.requests.tally.lock().remove(self.client);
+        self.requests.counts.lock().remove(self.client);
     }
 }
 
@@ -133,16 +133,16 @@ pub(crate) struct Connections {
 
 #[derive(Debug)]
 struct Table {
-    tally: Tally,
-    open: HashMap<u64, Open>,
+    counts: Counts,
+    open: HashMap<u64, OpenConnection>,
     next_id: u64,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     client: Option<ClientKey>,
     activity: Arc<Activity>,
-    give_way: CancellationToken,
+    evicted: CancellationToken,
 }
 
 /// A connection's slot, which is released when dropped.
@@ -150,13 +150,13 @@ struct Open {
 pub(crate) struct ConnectionSlot {
     connections: Arc<Connections>,
     id: u64,
-    give_way: CancellationToken,
+    evicted: CancellationToken,
 }
 
 impl Connections {
     pub(crate) fn new(max: usize) -> Arc<Self> {
         let table = Table {
-            tally: Tally::new(),
+            counts: Counts::new(),
             open: HashMap::new(),
             next_id: 0,
         };
@@ -167,43 +167,43 @@ impl Connections {
     }
 
     /// Acquires a slot. If none is free, evicts an idle connection.
-    pub(crate) fn enter(
+    pub(crate) fn acquire(
         self: &Arc<Self>,
         client: Option<ClientKey>,
         activity: &Arc<Activity>,
     ) -> Option<ConnectionSlot> {
         let mut table = self.table.lock();
-        if !table.make_room(client, self.max) {
+        if !table.free_slot(client, self.max) {
             return None;
         }
         let id = table.next_id;
         table.next_id += 1;
-        let give_way = CancellationToken::new();
-        table.tally.add(client);
+        let evicted = CancellationToken::new();
+        table.counts.add(client);
         table.open.insert(
             id,
-            Open {
+            OpenConnection {
                 client,
                 activity: Arc::clone(activity),
-                give_way: give_way.clone(),
+                evicted: evicted.clone(),
             },
         );
         Some(ConnectionSlot {
             connections: Arc::clone(self),
             id,
-            give_way,
+            evicted,
         })
     }
 }
 
 impl Table {
-    fn make_room(&mut self, newcomer: Option<ClientKey>, max: usize) -> bool {
+    fn free_slot(&mut self, newcomer: Option<ClientKey>, max: usize) -> bool {
         let share_is_full =
-            newcomer.is_some_and(|client| self.tally.of(client) >= share_of_one(max));
+            newcomer.is_some_and(|client| self.counts.count_for(client) >= client_share(max));
         let victim = if share_is_full {
-            self.most_idle(|open| open.client == newcomer)
-        } else if self.tally.total >= max {
-            self.most_idle(|_| true)
+            self.eviction_candidate(|open| open.client == newcomer)
+        } else if self.counts.total >= max {
+            self.eviction_candidate(|_| true)
         } else {
             return true;
         };
@@ -217,14 +217,16 @@ impl Table {
     }
 
     /// Returns the longest idle connection of the client with the most connections.
-    fn most_idle(&self, wanted: impl Fn(&Open) -> bool) -> Option<u64> {
+    fn eviction_candidate(&self, wanted: impl Fn(&OpenConnection) -> bool) -> Option<u64> {
         self.open
             .iter()
             .filter(|(_, open)| wanted(open))
             .filter_map(|(id, open)| {
                 let idle = open.activity.idle_for()?;
-                let crowd = open.client.map_or(0, |client| self.tally.of(client));
-                Some((crowd, idle, *id))
+                let client_connections = open
+                    .client
+                    .map_or(0, |client| self.counts.count_for(client));
+                Some((client_connections, idle, *id))
             })
             .max()
             .map(|(_, _, id)| id)
@@ -232,16 +234,16 @@ impl Table {
 
     fn remove(&mut self, id: u64) {
         if let Some(open) = self.open.remove(&id) {
-            self.tally.remove(open.client);
-            open.give_way.cancel();
+            self.counts.remove(open.client);
+            open.evicted.cancel();
         }
     }
 }
 
 impl ConnectionSlot {
     /// Completes when this connection has been evicted and has lost its slot.
-    pub(crate) async fn taken(&self) {
-        self.give_way.cancelled().await;
+    pub(crate) async fn wait_for_eviction(&self) {
+        self.evicted.cancelled().await;
     }
 }
 
@@ -252,7 +254,7 @@ impl Drop for ConnectionSlot {
 }
 
 /// Returns one client's share of a limit.
-const fn share_of_one(max: usize) -> usize {
+const fn client_share(max: usize) -> usize {
     max.div_ceil(2)
 }
 
@@ -277,7 +279,7 @@ mod tests {
     }
 
     fn is_taken(place: &ConnectionSlot) -> bool {
-        place.give_way.is_cancelled()
+        place.evicted.is_cancelled()
     }
 
     #[test]
@@ -292,73 +294,75 @@ mod tests {
     fn one_client_gets_half_of_the_requests_and_all_get_all() {
         let requests = Requests::new(4);
         let (a, b, c) = (client("1.1.1.1"), client("2.2.2.2"), client("3.3.3.3"));
-        let first = requests.enter(Some(a)).unwrap();
-        let _second = requests.enter(Some(a)).unwrap();
-        assert!(requests.enter(Some(a)).is_none(), "a has its half");
-        let _b = requests.enter(Some(b)).unwrap();
-        let _proxy = requests.enter(None).unwrap();
-        assert!(requests.enter(Some(c)).is_none(), "all are taken");
-        assert!(requests.enter(None).is_none(), "all are taken");
+        let first = requests.acquire(Some(a)).unwrap();
+        let _second = requests.acquire(Some(a)).unwrap();
+        assert!(requests.acquire(Some(a)).is_none(), "a has its half");
+        let _b = requests.acquire(Some(b)).unwrap();
+        let _proxy = requests.acquire(None).unwrap();
+        assert!(requests.acquire(Some(c)).is_none(), "all are taken");
+        assert!(requests.acquire(None).is_none(), "all are taken");
         drop(first);
-        let _third = requests.enter(Some(c)).unwrap();
-        assert_eq!(requests.tally.lock().total, 4);
+        let _third = requests.acquire(Some(c)).unwrap();
+        assert_eq!(requests.counts.lock().total, 4);
     }
 
     #[test]
     fn what_was_given_back_leaves_no_trace() {
         let requests = Requests::new(2);
-        drop(requests.enter(Some(client("1.1.1.1"))).unwrap());
-        drop(requests.enter(None).unwrap());
-        let tally = requests.tally.lock();
-        assert!(tally.by_client.is_empty() && tally.total == 0);
+        drop(requests.acquire(Some(client("1.1.1.1"))).unwrap());
+        drop(requests.acquire(None).unwrap());
+        let counts = requests.counts.lock();
+        assert!(counts.by_client.is_empty() && counts.total == 0);
     }
 
     #[test]
     fn an_idle_connection_of_the_largest_crowd_gives_way() {
         let connections = Connections::new(4);
         let (a, b, c) = (client("1.1.1.1"), client("2.2.2.2"), client("3.3.3.3"));
-        let lone = connections.enter(Some(b), &idle()).unwrap();
-        let old = connections.enter(Some(a), &idle()).unwrap();
+        let lone = connections.acquire(Some(b), &idle()).unwrap();
+        let old = connections.acquire(Some(a), &idle()).unwrap();
         std::thread::sleep(std::time::Duration::from_millis(5));
-        let young = connections.enter(Some(a), &idle()).unwrap();
-        let _c = connections.enter(Some(c), &idle()).unwrap();
-        let _newcomer = connections.enter(Some(c), &idle()).unwrap();
+        let young = connections.acquire(Some(a), &idle()).unwrap();
+        let _c = connections.acquire(Some(c), &idle()).unwrap();
+        let _newcomer = connections.acquire(Some(c), &idle()).unwrap();
         assert!(is_taken(&old), "the longest idle of two");
         assert!(!is_taken(&young) && !is_taken(&lone));
         drop(old);
-        assert_eq!(connections.table.lock().tally.total, 4, "given back once");
+        assert_eq!(connections.table.lock().counts.total, 4, "given back once");
     }
 
     #[test]
     fn a_client_beyond_its_share_displaces_itself_alone() {
         let connections = Connections::new(4);
         let (a, b) = (client("1.1.1.1"), client("2.2.2.2"));
-        let first = connections.enter(Some(a), &idle()).unwrap();
-        let _second = connections.enter(Some(a), &busy()).unwrap();
-        let lone = connections.enter(Some(b), &idle()).unwrap();
-        let _third = connections.enter(Some(a), &busy()).unwrap();
+        let first = connections.acquire(Some(a), &idle()).unwrap();
+        let _second = connections.acquire(Some(a), &busy()).unwrap();
+        let lone = connections.acquire(Some(b), &idle()).unwrap();
+        let _third = connections.acquire(Some(a), &busy()).unwrap();
         assert!(is_taken(&first) && !is_taken(&lone));
         assert!(
-            connections.enter(Some(a), &idle()).is_none(),
+            connections.acquire(Some(a), &idle()).is_none(),
             "both of its places have requests"
         );
-        assert!(connections.enter(Some(b), &idle()).is_some());
+        assert!(connections.acquire(Some(b), &idle()).is_some());
     }
 
     #[test]
     fn where_all_have_requests_a_newcomer_is_refused() {
         let connections = Connections::new(2);
-        let _one = connections.enter(Some(client("1.1.1.1")), &busy()).unwrap();
-        let two = connections.enter(None, &busy()).unwrap();
+        let _one = connections
+            .acquire(Some(client("1.1.1.1")), &busy())
+            .unwrap();
+        let two = connections.acquire(None, &busy()).unwrap();
         assert!(
             connections
-                .enter(Some(client("3.3.3.3")), &idle())
+                .acquire(Some(client("3.3.3.3")), &idle())
                 .is_none()
         );
         drop(two);
         assert!(
             connections
-                .enter(Some(client("3.3.3.3")), &idle())
+                .acquire(Some(client("3.3.3.3")), &idle())
                 .is_some()
         );
         assert!(

@@ -8,12 +8,12 @@ use std::sync::Arc;
 pub struct Pressure(Arc<dyn Fn() -> bool + Send + Sync>);
 
 impl Pressure {
-    /// `is_there` must be cheap, because it is called on each wait for a client.
-    pub fn new(is_there: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Self(Arc::new(is_there))
+    /// `is_present` must be cheap, because it is called on each wait for a client.
+    pub fn new(is_present: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self(Arc::new(is_present))
     }
 
-    pub(crate) fn is_there(&self) -> bool {
+    pub(crate) fn is_present(&self) -> bool {
         (self.0)()
     }
 }
@@ -26,6 +26,6 @@ impl Default for Pressure {
 
 impl fmt::Debug for Pressure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Pressure").field(&self.is_there()).finish()
+        f.debug_tuple("Pressure").field(&self.is_present()).finish()
     }
 }

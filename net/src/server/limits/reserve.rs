@@ -63,7 +63,9 @@ impl Admission {
     pub fn claim(&self, counter: Arc<()>) -> Result<(), AbortReason> {
         let counter = self.0.caller.get_or_init(|| counter);
         match &self.0.beyond_limit {
-            Some((reason, most, _)) if Arc::strong_count(counter) > *most => Err(*reason),
+            Some((reason, max_per_caller, _)) if Arc::strong_count(counter) > *max_per_caller => {
+                Err(*reason)
+            }
             _ => Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{PRESSED_BYTES_PER_SEC, PRESSED_WINDOW};
+use super::{PRESSURE_BYTES_PER_SEC, PRESSURE_WINDOW};
 
 /// The thresholds below which a client is too slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,9 +25,9 @@ impl MinimumRate {
     /// Returns the thresholds for an upload while other uploads wait for memory.
     pub(crate) const fn under_pressure() -> Self {
         Self {
-            idle_timeout: PRESSED_WINDOW,
-            window: PRESSED_WINDOW,
-            bytes_per_sec: PRESSED_BYTES_PER_SEC,
+            idle_timeout: PRESSURE_WINDOW,
+            window: PRESSURE_WINDOW,
+            bytes_per_sec: PRESSURE_BYTES_PER_SEC,
         }
     }
 
@@ -39,7 +39,7 @@ impl MinimumRate {
 
 /// Measures one direction of one exchange.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct RateMeter {
     /// When the current wait began. `None` while we are not waiting.
     idle_since: Option<Instant>,
     /// The start of the waiting time that is not yet in `waited`. `None` while we are not waiting.
@@ -51,22 +51,22 @@ pub(crate) struct Pace {
 
 /// The result of a rate check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Judgement {
+pub(crate) enum RateCheck {
     /// The client is too slow.
     TooSlow,
     /// The client is fast enough. Check again at this time.
-    GoodUntil(Instant),
+    RecheckAt(Instant),
 }
 
-impl Pace {
+impl RateMeter {
     /// Starts a wait for the client, unless one is in progress.
-    pub(crate) fn waiting(&mut self, now: Instant) {
+    pub(crate) fn begin_wait(&mut self, now: Instant) {
         self.idle_since.get_or_insert(now);
         self.counted_from.get_or_insert(now);
     }
 
     /// Records progress and ends the wait. Returns the length of the wait.
-    pub(crate) fn moved(&mut self, now: Instant, bytes: u64) -> Duration {
+    pub(crate) fn record_progress(&mut self, now: Instant, bytes: u64) -> Duration {
         if let Some(from) = self.counted_from.take() {
             self.waited += now.duration_since(from);
         }
@@ -76,24 +76,24 @@ impl Pace {
     }
 
     /// Checks the rate. Returns `None` if we are not waiting.
-    pub(crate) fn judge(&mut self, now: Instant, slowest: MinimumRate) -> Option<Judgement> {
+    pub(crate) fn check_rate(&mut self, now: Instant, minimum: MinimumRate) -> Option<RateCheck> {
         let (idle_since, counted_from) = (self.idle_since?, self.counted_from?);
-        let idle_at = idle_since + slowest.idle_timeout;
+        let idle_at = idle_since + minimum.idle_timeout;
         let mut waited = self.waited + now.duration_since(counted_from);
         if now >= idle_at {
-            return Some(Judgement::TooSlow);
+            return Some(RateCheck::TooSlow);
         }
-        if waited >= slowest.window {
-            if self.window_bytes < slowest.window_bytes() {
-                return Some(Judgement::TooSlow);
+        if waited >= minimum.window {
+            if self.window_bytes < minimum.window_bytes() {
+                return Some(RateCheck::TooSlow);
             }
             waited = Duration::ZERO;
             self.waited = Duration::ZERO;
             self.counted_from = Some(now);
             self.window_bytes = 0;
         }
-        let window_ends = now + (slowest.window - waited);
-        Some(Judgement::GoodUntil(idle_at.min(window_ends)))
+        let window_ends = now + (minimum.window - waited);
+        Some(RateCheck::RecheckAt(idle_at.min(window_ends)))
     }
 }
 
@@ -107,19 +107,19 @@ mod tests {
         bytes_per_sec: 1024,
     };
 
-    /// A `Pace` with a manual clock.
+    /// A `RateMeter` with a manual clock.
     struct Told {
-        pace: Pace,
+        meter: RateMeter,
         now: Instant,
     }
 
     impl Told {
         fn new() -> Self {
             let mut told = Self {
-                pace: Pace::default(),
+                meter: RateMeter::default(),
                 now: Instant::now(),
             };
-            told.pace.waiting(told.now);
+            told.meter.begin_wait(told.now);
             told
         }
 
@@ -128,17 +128,17 @@ mod tests {
             self
         }
 
-        fn moved(&mut self, bytes: u64) -> &mut Self {
-            self.pace.moved(self.now, bytes);
+        fn record_progress(&mut self, bytes: u64) -> &mut Self {
+            self.meter.record_progress(self.now, bytes);
             self
         }
 
-        fn waiting(&mut self) {
-            self.pace.waiting(self.now);
+        fn begin_wait(&mut self) {
+            self.meter.begin_wait(self.now);
         }
 
         fn too_slow(&mut self) -> bool {
-            self.pace.judge(self.now, SLOWEST) == Some(Judgement::TooSlow)
+            self.meter.check_rate(self.now, SLOWEST) == Some(RateCheck::TooSlow)
         }
     }
 
@@ -153,7 +153,7 @@ mod tests {
     fn one_byte_below_the_rate_is_too_slow_and_the_rate_is_not() {
         for (bytes, expected) in [(61_439, true), (61_440, false)] {
             let mut told = Told::new();
-            told.after(30_000).moved(bytes).waiting();
+            told.after(30_000).record_progress(bytes).begin_wait();
             assert_eq!(told.after(30_000).too_slow(), expected, "{bytes}");
         }
     }
@@ -161,9 +161,9 @@ mod tests {
     #[test]
     fn time_in_which_we_do_not_wait_counts_for_nobody() {
         let mut told = Told::new();
-        told.after(50_000).moved(1).after(3_600_000);
-        assert_eq!(told.pace.judge(told.now, SLOWEST), None);
-        told.waiting();
+        told.after(50_000).record_progress(1).after(3_600_000);
+        assert_eq!(told.meter.check_rate(told.now, SLOWEST), None);
+        told.begin_wait();
         assert!(!told.after(9_999).too_slow());
         assert!(told.after(1).too_slow(), "60 s of waiting, for 1 byte");
     }
@@ -171,9 +171,9 @@ mod tests {
     #[test]
     fn a_good_window_does_not_pay_for_the_next() {
         let mut told = Told::new();
-        told.after(30_000).moved(1 << 30).waiting();
+        told.after(30_000).record_progress(1 << 30).begin_wait();
         assert!(!told.after(30_000).too_slow());
-        told.moved(1).waiting();
+        told.record_progress(1).begin_wait();
         assert!(!told.after(59_999).too_slow());
         assert!(told.after(1).too_slow());
     }

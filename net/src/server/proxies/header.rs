@@ -29,13 +29,13 @@ pub(in super::super) struct HeaderError;
 
 /// Reads the header at the beginning of `bytes`.
 pub(in super::super) fn parse(bytes: &[u8]) -> Result<Parsed, HeaderError> {
-    let begins = |mark: &[u8]| {
-        let len = bytes.len().min(mark.len());
-        bytes[..len] == mark[..len]
+    let begins = |prefix: &[u8]| {
+        let len = bytes.len().min(prefix.len());
+        bytes[..len] == prefix[..len]
     };
     if begins(v2::PROTOCOL_PREFIX) {
         parse_v2(bytes)
-    } else if begins(V1_MARK) {
+    } else if begins(V1_PREFIX) {
         parse_v1(bytes)
     } else {
         Err(HeaderError)
@@ -52,7 +52,7 @@ fn parse_v1(bytes: &[u8]) -> Result<Parsed, HeaderError> {
             Err(HeaderError)
         };
     };
-    let line = std::str::from_utf8(&bytes[V1_MARK.len()..end]).map_err(|_| HeaderError)?;
+    let line = std::str::from_utf8(&bytes[V1_PREFIX.len()..end]).map_err(|_| HeaderError)?;
     let len = end + 2;
     let fields: Vec<&str> = line.split(' ').collect();
     let client = match fields.as_slice() {
@@ -127,7 +127,7 @@ fn v2_client(bytes: &[u8]) -> Option<(Option<SocketAddr>, Scheme)> {
     Some((client, Scheme::Http))
 }
 
-const V1_MARK: &[u8] = b"PROXY ";
+const V1_PREFIX: &[u8] = b"PROXY ";
 /// The specification's maximum, including the line ending.
 const V1_MAX_LEN: usize = 107;
 const V2_LOCAL: u8 = 0x20;

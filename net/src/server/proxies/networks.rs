@@ -22,19 +22,19 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is not an IP address or a network such as 10.0.0.0/8");
+        let invalid = || format!("`{text}` is not an IP address or a network such as 10.0.0.0/8");
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),
             None => (text, None),
         };
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
+        let address: IpAddr = address.parse().map_err(|_| invalid())?;
         let address = address.to_canonical();
         let network = match prefix {
             None => Some(IpNet::from(address)),
             Some(bits) if bits.starts_with('+') => None,
-            Some(bits) => IpNet::new(address, bits.parse().map_err(|_| wrong())?).ok(),
+            Some(bits) => IpNet::new(address, bits.parse().map_err(|_| invalid())?).ok(),
         };
-        network.map(Self).ok_or_else(wrong)
+        network.map(Self).ok_or_else(invalid)
     }
 }
 

@@ -83,7 +83,7 @@ async fn a_body_of_unknown_length_is_complete_only_at_its_end() {
         );
         let frames = ["a", "b"].map(|text| Ok::<_, !>(Frame::data(Bytes::from(text))));
         let response = Response::new(StreamBody::new(futures::stream::iter(frames)));
-        exchange.answered(&response);
+        exchange.set_response(&response);
         let mut body = ResponseBody::new(response.into_body(), exchange);
         for _ in 0..polls {
             let _frame = body.frame().await;

@@ -9,8 +9,8 @@ use anyhow::bail;
 use holdfast_net::peers::{Authority, PeerCertificate};
 
 use super::{
-    AUTHORITY, CertsFolder, Holder, PRIVATE, PUBLIC, REVOKED, TRUSTED, make_folder, read, write,
-    write_changed,
+    AUTHORITY, CertsFolder, Holder, PRIVATE, PUBLIC, REVOKED, TRUSTED, create_private_folder, read,
+    write, write_changed,
 };
 
 impl CertsFolder {
@@ -22,19 +22,19 @@ impl CertsFolder {
                 self.0.display()
             );
         }
-        make_folder(&self.at(INTERMEDIATE))?;
+        create_private_folder(&self.path_of(INTERMEDIATE))?;
         self.update_intermediate()?;
-        Ok(self.at(INTERMEDIATE))
+        Ok(self.path_of(INTERMEDIATE))
     }
 
     pub(crate) fn intermediate(&self) -> anyhow::Result<Option<PeerCertificate>> {
-        let authority = Self(self.at(INTERMEDIATE)).authority()?;
+        let authority = Self(self.path_of(INTERMEDIATE)).authority()?;
         Ok(authority.map(|it| it.certificate().clone()))
     }
 
     /// Replaces an intermediate that is revoked or from an earlier root.
     pub(super) fn update_intermediate(&self) -> anyhow::Result<()> {
-        let folder = self.at(INTERMEDIATE);
+        let folder = self.path_of(INTERMEDIATE);
         let Some(root) = self.authority()?.filter(|_| folder.is_dir()) else {
             return Ok(());
         };

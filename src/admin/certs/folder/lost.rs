@@ -8,7 +8,7 @@ use anyhow::Context;
 use holdfast_net::peers::{Authority, PeerCertificate};
 use holdfast_runtime::durable;
 
-use super::{AUTHORITY, AUTHORITY_OLD, CertsFolder, PUBLIC, REVOKED, make_folder, write};
+use super::{AUTHORITY, AUTHORITY_OLD, CertsFolder, PUBLIC, REVOKED, create_private_folder, write};
 
 impl CertsFolder {
     /// The certificates of the trusted authorities, and the list of revocations.
@@ -24,24 +24,24 @@ impl CertsFolder {
         revoked: &str,
     ) -> anyhow::Result<()> {
         let cluster = PeerCertificate::read_pem(trusted)?.cluster;
-        make_folder(&self.0)?;
-        write(&self.at(MARKER), MARKER_TEXT, PUBLIC)?;
-        write(&self.at(AUTHORITY_OLD), trusted, PUBLIC)?;
-        write(&self.at(REVOKED), revoked, PUBLIC)?;
+        create_private_folder(&self.0)?;
+        write(&self.path_of(MARKER), MARKER_TEXT, PUBLIC)?;
+        write(&self.path_of(AUTHORITY_OLD), trusted, PUBLIC)?;
+        write(&self.path_of(REVOKED), revoked, PUBLIC)?;
         let create = || Ok(Authority::create(&cluster)?.to_string());
-        self.begin(AUTHORITY, create).map(drop)
+        self.create_once(AUTHORITY, create).map(drop)
     }
 
     pub(crate) fn is_replacing_lost_authority(&self) -> bool {
-        self.at(MARKER).exists()
+        self.path_of(MARKER).exists()
     }
 
     /// Stops trusting the lost authority. Call this once all machines have certificates from the
     /// new one.
     pub(crate) fn drop_lost_authority(&self) -> anyhow::Result<()> {
-        durable::remove_if_exists(&self.at(AUTHORITY_OLD))?;
-        durable::remove_if_exists(&self.at(MARKER))?;
-        self.share_with_all()
+        durable::remove_if_exists(&self.path_of(AUTHORITY_OLD))?;
+        durable::remove_if_exists(&self.path_of(MARKER))?;
+        self.distribute_to_all()
     }
 }
 

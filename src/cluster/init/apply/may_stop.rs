@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use super::Run;
 use super::target::Target;
 
-enum Answer {
+enum StopDecision {
     MayStop,
     MustWait(String),
     /// No machine of the region could respond, for this reason.
@@ -33,7 +33,7 @@ impl Run<'_> {
         if self.args.force {
             return Ok(());
         }
-        let mut answered = Instant::now();
+        let mut last_response = Instant::now();
         let obstacle = self.wait(|| {
             if target.check.restarts_etcd
                 && let Some(obstacle) = target.run_check(&self.args.out)?.etcd_obstacle
@@ -43,15 +43,15 @@ impl Run<'_> {
             if !stops_node || !target.is_node(self.plan) {
                 return Ok(None);
             }
-            Ok(match self.ask(target) {
-                Answer::MayStop => None,
-                Answer::MustWait(reason) => {
-                    answered = Instant::now();
+            Ok(match self.query_may_stop(target) {
+                StopDecision::MayStop => None,
+                StopDecision::MustWait(reason) => {
+                    last_response = Instant::now();
                     Some(reason)
                 }
                 // The restart may be what brings the region back.
-                Answer::Unknown(_)
-                    if answered.elapsed() > LONGEST_FAILOVER && !self.is_served(target) =>
+                StopDecision::Unknown(_)
+                    if last_response.elapsed() > LONGEST_FAILOVER && !self.is_served(target) =>
                 {
                     say!(
                         "No machine of {} serves, so a restart interrupts nothing.",
@@ -59,7 +59,7 @@ impl Run<'_> {
                     );
                     None
                 }
-                Answer::Unknown(cause) => Some(cause),
+                StopDecision::Unknown(cause) => Some(cause),
             })
         })?;
         if let Some(obstacle) = obstacle {
@@ -72,7 +72,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn ask(&self, target: &Target<'_>) -> Answer {
+    fn query_may_stop(&self, target: &Target<'_>) -> StopDecision {
         let name = &target.machine.name;
         let members = || {
             self.nodes_in(&target.machine.region)
@@ -88,20 +88,21 @@ impl Run<'_> {
             view.reasons
                 .retain(|it| !view.database_reasons.contains(it));
             return match view.reasons.is_empty() {
-                true => Answer::MayStop,
-                false => Answer::MustWait(view.reasons.join("; ")),
+                true => StopDecision::MayStop,
+                false => StopDecision::MustWait(view.reasons.join("; ")),
             };
         }
         let mut cause = String::new();
         for member in members() {
             match member.host.admin::<StatusView>(&["status"]) {
                 Ok(status) => {
-                    return obstacle_in(&status, name).map_or(Answer::MayStop, Answer::MustWait);
+                    return obstacle_in(&status, name)
+                        .map_or(StopDecision::MayStop, StopDecision::MustWait);
                 }
                 Err(error) => cause = format!("{} has no status: {error}", member.machine.name),
             }
         }
-        Answer::Unknown(cause)
+        StopDecision::Unknown(cause)
     }
 
     fn is_served(&self, target: &Target<'_>) -> bool {

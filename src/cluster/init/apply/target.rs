@@ -163,7 +163,7 @@ impl<'a> Target<'a> {
         self.require(self.host.perform(&action, archive.as_slice())?)
     }
 
-    pub(super) fn note_installed(&mut self, plan: &Plan, out: &Path) -> anyhow::Result<()> {
+    pub(super) fn record_installed(&mut self, plan: &Plan, out: &Path) -> anyhow::Result<()> {
         self.installation.identity = Some((plan.id.to_string(), self.machine.name.clone()));
         self.installation.version = Some(VERSION.to_owned());
         self.installation.is_running = self.is_node(plan);
@@ -200,7 +200,7 @@ fn package_for(
 ) -> anyhow::Result<Option<PathBuf>> {
     let numbers =
         |version: &str| Vec::from_iter(version.split('.').map(|it| it.parse::<u64>().ok()));
-    let has = match &installation.version {
+    let state = match &installation.version {
         None => "does not have Holdfast".to_owned(),
         Some(version) => match numbers(version).cmp(&numbers(VERSION)) {
             Ordering::Equal => return Ok(None),
@@ -220,7 +220,7 @@ fn package_for(
     ));
     ensure!(
         file.exists(),
-        "{name} {has}, and {} is missing: put that package there, or name its folder with --packages",
+        "{name} {state}, and {} is missing: put that package there, or name its folder with --packages",
         file.display()
     );
     Ok(Some(file))

@@ -22,7 +22,7 @@ async fn forget_data_folder(root: &Path) {
 /// Starts and stops the store in `root`. Returns the folders of its drives.
 async fn served(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let store = Store::open_at(root).await;
-    let started = store.start(&Asked::default()).await;
+    let started = store.start(&RequestedSettings::default()).await;
     store.close().await;
     let paths = started?.1.into_iter().map(|drive| drive.path);
     let mut paths: Vec<PathBuf> = paths.collect();

@@ -13,11 +13,11 @@ fn folders(folder: &TempDir, names: &[&str]) -> Vec<PathBuf> {
     names.iter().map(create).collect()
 }
 
-fn listing(folders: &[PathBuf]) -> Asked {
-    Asked {
+fn listing(folders: &[PathBuf]) -> RequestedSettings {
+    RequestedSettings {
         folders: folders.to_vec(),
         shared_disk: true,
-        ..Asked::default()
+        ..RequestedSettings::default()
     }
 }
 
@@ -30,11 +30,11 @@ fn paths(drives: Vec<FoundDrive>) -> Vec<PathBuf> {
 #[test]
 fn every_number_of_drives_gets_a_layout_that_fits() {
     for drives in 1..=MAX_DRIVES {
-        let asked = Asked {
+        let requested = RequestedSettings {
             drives: Some(drives),
-            ..Asked::default()
+            ..RequestedSettings::default()
         };
-        let layout = plan(&asked).unwrap().layout;
+        let layout = plan(&requested).unwrap().layout;
         assert_eq!(layout.m() > 0, drives > 1, "{layout} on {drives}");
         let writes_with_one_offline = u16::from(layout.write_quorum()) < drives;
         assert_eq!(writes_with_one_offline, drives > 2, "{layout} on {drives}");
@@ -49,7 +49,8 @@ fn a_wrong_list_is_refused_before_anything_is_created() {
     folders(&folder, &["a/lost+found", "b", "c/inner", "used/photos"]);
     symlink(at("b"), at("link")).unwrap();
     fs::write(at("file"), "").unwrap();
-    let refusal = |asked: Asked| check_plan(&root, &asked).unwrap_err().to_string();
+    let refusal =
+        |requested: RequestedSettings| check_plan(&root, &requested).unwrap_err().to_string();
     for (names, expected) in [
         (["a", "a"], "are the same folder"),
         (["b", "link"], "are the same folder"),
@@ -64,12 +65,12 @@ fn a_wrong_list_is_refused_before_anything_is_created() {
     }
     let good = listing(&["a", "link"].map(at));
     check_plan(&root, &good).unwrap();
-    let one_disk = refusal(Asked {
+    let one_disk = refusal(RequestedSettings {
         shared_disk: false,
         ..good.clone()
     });
     assert!(one_disk.contains("are on the same disk"), "{one_disk}");
-    let other_count = refusal(Asked {
+    let other_count = refusal(RequestedSettings {
         drives: Some(6),
         ..good
     });
@@ -82,9 +83,11 @@ async fn an_interrupted_first_start_keeps_to_its_list() {
     let folder = TempDir::new().unwrap();
     let listed = folders(&folder, &["a", "b", "c"]);
     let store = Store::open(&folder).await;
-    let asked = listing(&listed);
-    let fixed = settle(&store.metadata, &store.data, &asked).await.unwrap();
-    form(&listed[0], fixed.cluster).unwrap();
+    let requested = listing(&listed);
+    let fixed = fix_settings(&store.metadata, &store.data, &requested)
+        .await
+        .unwrap();
+    format_or_reuse(&listed[0], fixed.cluster).unwrap();
 
     let shorter = store.start(&listing(&listed[..2])).await.unwrap_err();
     assert!(shorter.to_string().contains("began with 3"), "{shorter}");
@@ -132,15 +135,15 @@ async fn a_list_does_not_change_a_store_that_began_without_one() {
     let mut listed = folders(&folder, &["empty", "foreign"]);
     format_drive(&listed[1], ClusterId::generate(), DriveId::generate()).unwrap();
     listed.push(folder.path().join("absent"));
-    let asked = Asked {
+    let requested = RequestedSettings {
         folders: listed.clone(),
-        ..asked("2+1", 3)
+        ..requested("2+1", 3)
     };
 
     let store = Store::open(&folder).await;
-    check_plan(store.data.root(), &asked).unwrap();
+    check_plan(store.data.root(), &requested).unwrap();
     links::add_listed(&store.data, &listed).unwrap();
-    let (_, drives) = store.start(&asked).await.unwrap();
+    let (_, drives) = store.start(&requested).await.unwrap();
     assert_eq!(sorted(drives), sorted(first));
     assert!(links::targets(&store.data).is_empty());
     assert_eq!(fs::read_dir(&listed[0]).unwrap().count(), 0);

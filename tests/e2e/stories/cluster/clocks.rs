@@ -33,7 +33,7 @@ fn minutes_of(process: usize, round: usize) -> i64 {
 }
 
 /// Data that must be kept for half an hour.
-struct Kept {
+struct RetainedData {
     upload: String,
     /// The id of a version under a COMPLIANCE lock.
     locked: String,
@@ -41,7 +41,7 @@ struct Kept {
     versions: Vec<String>,
 }
 
-impl Kept {
+impl RetainedData {
     fn new(client: &Client) -> Self {
         client.create_bucket(RULED);
         set_rules(client, "first");
@@ -180,7 +180,7 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
     server.restart();
 
     let client = server.client().correcting_its_clock();
-    let mut kept = Kept::new(&client);
+    let mut kept = RetainedData::new(&client);
     let verdict = VerdictWatch::of(&mut server);
     let load = Load::new(client.clone(), seeds().start).at_ease();
     load.during(|load| {
@@ -218,7 +218,7 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
     // For some seconds after a jump, gateways may consider the verifying worker dead and query
     // another.
     server.admin = server.cluster().process("w1").admin;
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
     verdict.end();
     assert!(server.stop(), "it stops well:\n{}", server.log_end());
 }

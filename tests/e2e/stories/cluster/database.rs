@@ -44,7 +44,7 @@ fn f28_f31_the_database_fails_over_and_waits_for_its_standby() {
         load.check();
         assert_outages_are_reported(&mut server, &pair);
         verdict.end();
-        server.end_whole(DEADLINE);
+        server.finish_and_verify(DEADLINE);
     }
 }
 

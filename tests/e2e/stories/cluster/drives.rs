@@ -127,5 +127,5 @@ fn rotten_wiped_and_full_drives_of_nodes_are_found_and_made_good() {
     // Earlier releases warn of the replaced drive until it is removed.
     server.cluster().upgrade_gateways_and_workers();
     verdict.end();
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

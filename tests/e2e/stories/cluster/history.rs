@@ -15,7 +15,7 @@ pub(super) type Value = Option<String>;
 
 /// An operation on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum KeyOperation {
     Write(Value),
     Read(Value),
     /// A conditional write that succeeded: the value that it required, and the one that it wrote.
@@ -24,7 +24,7 @@ pub(super) enum Act {
 
 #[derive(Debug, Clone)]
 struct Event {
-    act: Act,
+    act: KeyOperation,
     began: u64,
     ended: u64,
     is_answered: bool,
@@ -44,16 +44,16 @@ impl History {
     }
 
     /// Records an operation whose response just arrived.
-    pub(super) fn answered(&self, key: &str, began: u64, act: Act) {
+    pub(super) fn record_response(&self, key: &str, began: u64, act: KeyOperation) {
         self.note(key, act, began, self.now(), true);
     }
 
     /// Records a write with an unknown outcome.
     pub(super) fn unanswered(&self, key: &str, began: u64, value: Value) {
-        self.note(key, Act::Write(value), began, u64::MAX, false);
+        self.note(key, KeyOperation::Write(value), began, u64::MAX, false);
     }
 
-    fn note(&self, key: &str, act: Act, began: u64, ended: u64, is_answered: bool) {
+    fn note(&self, key: &str, act: KeyOperation, began: u64, ended: u64, is_answered: bool) {
         let mut keys = self.keys.lock().unwrap();
         keys.entry(key.to_owned()).or_default().push(Event {
             act,
@@ -91,12 +91,12 @@ impl History {
 /// and each would double the search.
 fn drop_unobserved(events: &mut Vec<Event>) {
     let observed = events.iter().filter_map(|event| match &event.act {
-        Act::Read(value) | Act::Swap(value, _) => Some(value.clone()),
-        Act::Write(_) => None,
+        KeyOperation::Read(value) | KeyOperation::Swap(value, _) => Some(value.clone()),
+        KeyOperation::Write(_) => None,
     });
     let observed: HashSet<Value> = observed.collect();
     events.retain(|it| {
-        it.is_answered || matches!(&it.act, Act::Write(value) if observed.contains(value))
+        it.is_answered || matches!(&it.act, KeyOperation::Write(value) if observed.contains(value))
     });
 }
 
@@ -143,18 +143,20 @@ fn explain(events: &[Event]) -> Result<(), usize> {
         let may_be_next = |at: &usize| events[*at].began < first_end && events[*at].ended > latest;
         let next: Vec<usize> = left().filter(may_be_next).collect();
         let fits = |at: &usize| match &events[*at].act {
-            Act::Read(value) | Act::Swap(value, _) => *value == state.value,
-            Act::Write(_) => true,
+            KeyOperation::Read(value) | KeyOperation::Swap(value, _) => *value == state.value,
+            KeyOperation::Write(_) => true,
         };
         // Linearize a matching read immediately, unless that would rule out another candidate.
         let is_free = |read: usize| next.iter().all(|&at| events[at].ended > events[read].began);
-        let is_read = |at: usize| matches!(events[at].act, Act::Read(_));
+        let is_read = |at: usize| matches!(events[at].act, KeyOperation::Read(_));
         let free = next.iter().copied().filter(fits);
         let free = free.clone().find(|&at| is_read(at) && is_free(at));
         let next = free.map_or(next.clone(), |at| vec![at]);
         for at in next.into_iter().filter(fits) {
             let after = match &events[at].act {
-                Act::Read(value) | Act::Write(value) | Act::Swap(_, value) => state.with(at, value),
+                KeyOperation::Read(value)
+                | KeyOperation::Write(value)
+                | KeyOperation::Swap(_, value) => state.with(at, value),
             };
             if met.insert(after.clone()) {
                 open.push(after);
@@ -179,9 +181,9 @@ mod tests {
             .iter()
             .map(|&(kind, name, began, ended)| Event {
                 act: match kind {
-                    "r" => Act::Read(value(name)),
-                    "new" => Act::Swap(None, value(name)),
-                    _ => Act::Write(value(name)),
+                    "r" => KeyOperation::Read(value(name)),
+                    "new" => KeyOperation::Swap(None, value(name)),
+                    _ => KeyOperation::Write(value(name)),
                 },
                 began,
                 ended,

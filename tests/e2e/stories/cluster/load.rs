@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::history::{Act, History, Value};
+use super::history::{History, KeyOperation, Value};
 use crate::support::client::{Call, Client, Payload};
 use crate::support::digest::{md5_hex, multipart_etag};
 use crate::support::http::Response;
@@ -352,7 +352,9 @@ impl Load {
         let began = self.history.now();
         let sent = send();
         match &sent {
-            Ok(()) => self.history.answered(key, began, Act::Write(value)),
+            Ok(()) => self
+                .history
+                .record_response(key, began, KeyOperation::Write(value)),
             Err(_) => self.history.unanswered(key, began, value),
         }
         sent
@@ -435,7 +437,9 @@ impl Load {
         });
         for key in keys {
             match &sent {
-                Ok(()) => self.history.answered(key, began, Act::Write(None)),
+                Ok(()) => self
+                    .history
+                    .record_response(key, began, KeyOperation::Write(None)),
                 Err(_) => self.history.unanswered(key, began, None),
             }
         }
@@ -443,17 +447,18 @@ impl Load {
     }
 
     /// Records the value that a read returned. Returns whether the key exists.
-    fn seen(&self, key: &str, began: u64, answer: &Response) -> bool {
+    fn record_read(&self, key: &str, began: u64, answer: &Response) -> bool {
         let is_there = answer.status != 404;
         let value = is_there.then(|| answer.etag());
-        self.history.answered(key, began, Act::Read(value));
+        self.history
+            .record_response(key, began, KeyOperation::Read(value));
         is_there
     }
 
     fn get(&self, key: &str) -> Result<(), Failed> {
         let began = self.history.now();
         let answer = self.send(&Call::object("GET", BUCKET, key), &[200, 404])?;
-        if self.seen(key, began, &answer) {
+        if self.record_read(key, began, &answer) {
             assert!(
                 answer.body == self.body_with(&answer.etag()),
                 "{key} is torn"
@@ -469,7 +474,7 @@ impl Load {
         let range = format!("bytes={first}-{}", first + len - 1);
         let call = Call::object("GET", BUCKET, key).header("range", &range);
         let answer = self.send(&call, &[206, 404])?;
-        if self.seen(key, began, &answer) {
+        if self.record_read(key, began, &answer) {
             let whole = self.body_with(&answer.etag());
             let end = whole.len().min((first + len) as usize);
             let is_right = answer.body == whole[first as usize..end];
@@ -481,7 +486,7 @@ impl Load {
     fn head(&self, key: &str) -> Result<(), Failed> {
         let began = self.history.now();
         let answer = self.send(&Call::object("HEAD", BUCKET, key), &[200, 404])?;
-        self.seen(key, began, &answer);
+        self.record_read(key, began, &answer);
         Ok(())
     }
 
@@ -500,7 +505,8 @@ impl Load {
             .collect();
         for key in (0..KEYS).map(key_name) {
             let value = listed.remove(&key);
-            self.history.answered(&key, began, Act::Read(value));
+            self.history
+                .record_response(&key, began, KeyOperation::Read(value));
         }
         assert!(listed.is_empty(), "nobody wrote {listed:?}");
         Ok(())

@@ -30,7 +30,7 @@ fn a_new_master_key_is_rolled_out_while_clients_write_and_read() {
     let new_key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
     let written = thread::scope(|scope| {
         let load = scope.spawn(|| write_and_read(&client, &over));
-        let ending = End(&over);
+        let ending = StopOnDrop(&over);
         for name in ["w1", "w2", "g1", "g2"] {
             assert_eq!(of_state(&server, "newest"), Some(old.clone()), "{name}");
             let process = server.cluster().process(name);
@@ -71,13 +71,13 @@ fn a_new_master_key_is_rolled_out_while_clients_write_and_read() {
     gateway.set_variable(VARIABLE, new_key);
     assert!(gateway.stop(), "{}", gateway.log());
     gateway.restart();
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 /// Stops the load on drop, so that a failing test does not wait for it forever.
-struct End<'o>(&'o AtomicBool);
+struct StopOnDrop<'o>(&'o AtomicBool);
 
-impl Drop for End<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }

@@ -161,5 +161,5 @@ fn a_cluster_from_nothing_serves_through_each_gateway_what_another_took() {
     assert!(server.stop(), "it stops well:\n{}", server.log_end());
     server.restart();
     assert!(server.client().get("films", "in parts").body == body);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

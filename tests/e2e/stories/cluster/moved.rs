@@ -42,5 +42,5 @@ fn a_store_of_the_first_release_is_brought_along_whole_and_grows() {
     });
     released.compare(&server.client());
     assert!(server.client().get("plain", Released::NEW).body == body);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

@@ -14,7 +14,7 @@ use crate::support::verdict::VerdictWatch;
 
 /// The target that becomes unreachable or slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum To {
+enum Target {
     Zone,
     Database,
 }
@@ -22,11 +22,11 @@ enum To {
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     /// The named process is cut off.
-    Cut(&'static str, To, Cut),
+    Cut(&'static str, Target, Cut),
     /// The process's open connections silently drop all traffic, but new ones work.
-    Silent(&'static str, To),
+    Silent(&'static str, Target),
     /// The database, or one node of a zone, responds late to all processes.
-    Slow(To),
+    Slow(Target),
 }
 
 #[test]
@@ -34,7 +34,7 @@ enum Fault {
 fn f39_f40_a_process_is_cut_off_from_a_zone_or_the_database() {
     let faults: Vec<Fault> = ["g1", "w1"]
         .into_iter()
-        .flat_map(|name| [(name, To::Zone), (name, To::Database)])
+        .flat_map(|name| [(name, Target::Zone), (name, Target::Database)])
         .flat_map(|(name, to)| [Cut::Everything, Cut::Answers].map(|cut| Fault::Cut(name, to, cut)))
         .collect();
     story("partitions", &faults);
@@ -43,7 +43,7 @@ fn f39_f40_a_process_is_cut_off_from_a_zone_or_the_database() {
 #[test]
 #[ignore = "long: use tests/run"]
 fn links_to_nodes_and_the_database_are_slow_or_fall_silent() {
-    let faults = [To::Zone, To::Database].map(|to| {
+    let faults = [Target::Zone, Target::Database].map(|to| {
         [
             Fault::Slow(to),
             Fault::Silent("g1", to),
@@ -78,7 +78,7 @@ fn story(name: &str, faults: &[Fault]) {
         load.check();
         impatient.check();
         verdict.end();
-        server.end_whole(DEADLINE);
+        server.finish_and_verify(DEADLINE);
     }
 }
 
@@ -87,25 +87,25 @@ fn inject(fault: Fault, cluster: &mut Cluster, load: &Load, random: &mut Random)
     let (when, began) = (format!("{fault:?}, zone {zone}"), Instant::now());
     let mut between_ms = |least, most| Duration::from_millis(random.between(least, most));
     match fault {
-        Fault::Cut(name, To::Zone, cut) => cluster.cut_from_zone(name, zone, cut),
-        Fault::Cut(name, To::Database, cut) => cluster.cut_from_database(name, cut),
-        Fault::Silent(name, To::Zone) => {
+        Fault::Cut(name, Target::Zone, cut) => cluster.cut_from_zone(name, zone, cut),
+        Fault::Cut(name, Target::Database, cut) => cluster.cut_from_database(name, cut),
+        Fault::Silent(name, Target::Zone) => {
             cluster.cut_from_zone(name, zone, Cut::OpenedBefore(began))
         }
-        Fault::Silent(name, To::Database) => {
+        Fault::Silent(name, Target::Database) => {
             cluster.cut_from_database(name, Cut::OpenedBefore(began))
         }
-        Fault::Slow(To::Zone) => {
+        Fault::Slow(Target::Zone) => {
             let node = cluster.zone(zone).next().expect("a zone has nodes");
             node.link().delay_answers(between_ms(300, 700));
         }
-        Fault::Slow(To::Database) => cluster.database_link().delay_answers(between_ms(20, 80)),
+        Fault::Slow(Target::Database) => cluster.database_link().delay_answers(between_ms(20, 80)),
     }
-    if !matches!(fault, Fault::Cut(_, To::Zone, _)) {
+    if !matches!(fault, Fault::Cut(_, Target::Zone, _)) {
         thread::sleep(between_ms(1000, 3500));
     }
     // Without a database, requests wait until it responds again.
-    if !matches!(fault, Fault::Cut(_, To::Database, _)) {
+    if !matches!(fault, Fault::Cut(_, Target::Database, _)) {
         load.await_each_kind(&when);
     }
     println!("{when}: healed after {:.1?}", began.elapsed());

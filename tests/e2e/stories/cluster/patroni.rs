@@ -83,7 +83,7 @@ fn f34_f38_patroni_and_etcd_fail_in_turn() {
     });
     load.check();
     verdict.end();
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn one_process_after_another_dies_stops_and_freezes() {
     for seed in seeds() {
         let mut server = start("processes");
         fail_in_turn(&mut server, seed);
-        server.end_whole(DEADLINE);
+        server.finish_and_verify(DEADLINE);
     }
 }
 

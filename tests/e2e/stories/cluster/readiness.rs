@@ -24,20 +24,20 @@ fn passes(server: &Server, name: &str, path: &str) -> bool {
     http::get(node(server, name).listen, path).is_ok_and(|it| it.status == 200)
 }
 
-fn is_whole(server: &Server, name: &str) -> bool {
+fn is_intact(server: &Server, name: &str) -> bool {
     passes(server, name, "/health?whole")
 }
 
-fn await_whole(server: &mut Server) {
+fn await_intact(server: &mut Server) {
     server.wait_until("all nodes are whole", DEADLINE, |server| {
-        NODES.map(|it| is_whole(server, it)) == [true; 6]
+        NODES.map(|it| is_intact(server, it)) == [true; 6]
     });
 }
 
 /// Waits until the node reports that it is not intact because of `problem`.
 fn await_problem(server: &mut Server, name: &str, problem: &str) {
     server.wait_until(problem, DEADLINE, |server| {
-        !is_whole(server, name) && node(server, name).log().contains(problem)
+        !is_intact(server, name) && node(server, name).log().contains(problem)
     });
     assert!(passes(server, name, "/health"));
 }
@@ -65,7 +65,7 @@ fn an_empty_volume_replaces_its_drive_and_the_next_node_waits_for_the_repair() {
     for key in &keys {
         client.put("films", key, &body);
     }
-    await_whole(&mut server);
+    await_intact(&mut server);
     let answer = server.admin_json(&["node", "may-stop", "n1"]);
     assert_eq!(answer, json!({"may_stop": true, "reasons": []}));
     assert!(refusal(&server, &["n7"]).contains("there is no node n7"));
@@ -84,7 +84,7 @@ fn an_empty_volume_replaces_its_drive_and_the_next_node_waits_for_the_repair() {
     await_problem(&mut server, "n1", "are still to be rebuilt");
     let others = &NODES[2..];
     server.wait_until("the others are whole", DEADLINE, |server| {
-        others.iter().all(|it| is_whole(server, it))
+        others.iter().all(|it| is_intact(server, it))
     });
     let needed = others
         .iter()
@@ -92,7 +92,7 @@ fn an_empty_volume_replaces_its_drive_and_the_next_node_waits_for_the_repair() {
     assert!(Vec::from_iter(needed).iter().any(|it| !it.status.success()));
 
     server.admin_does(&["repair", "resume"]);
-    await_whole(&mut server);
+    await_intact(&mut server);
     for name in others {
         server.admin_does(&["node", "may-stop", name, "--wait"]);
     }
@@ -134,10 +134,10 @@ fn an_unmounted_disk_is_kept_if_it_is_needed_and_otherwise_takes_its_place_again
     }
     swap_volumes(&mut server, &NODES);
     await_problem(&mut server, "n1", "can't be read without drive");
-    assert!(NODES.iter().all(|it| !is_whole(&server, it)));
+    assert!(NODES.iter().all(|it| !is_intact(&server, it)));
     for names in [&NODES[..], &["n1"], &["n1"]] {
         swap_volumes(&mut server, names);
-        await_whole(&mut server);
+        await_intact(&mut server);
     }
     for key in &keys {
         assert_eq!(client.get("films", key).body, body, "{key}");
@@ -158,7 +158,7 @@ fn a_node_that_one_gateway_does_not_reach_is_not_whole_and_does_not_count() {
         "--protect",
         "zone",
     ]);
-    await_whole(&mut server);
+    await_intact(&mut server);
     server.admin_does(&["node", "may-stop", "n3", "n4"]);
     server.cluster().cut_from_zone("g2", "a", Cut::Everything);
     await_problem(&mut server, "n1", "has not confirmed that it reaches it");
@@ -168,7 +168,7 @@ fn a_node_that_one_gateway_does_not_reach_is_not_whole_and_does_not_count() {
         "{said}"
     );
     server.cluster().heal();
-    await_whole(&mut server);
+    await_intact(&mut server);
     for worker in ["w1", "w2"] {
         server.cluster().cut_from_zone(worker, "a", Cut::Everything);
     }
@@ -177,14 +177,14 @@ fn a_node_that_one_gateway_does_not_reach_is_not_whole_and_does_not_count() {
         String::from_utf8_lossy(&said.stdout).contains("but this worker does not")
     });
     server.cluster().heal();
-    await_whole(&mut server);
+    await_intact(&mut server);
 
     // A power cut.
     server.kill();
     for name in NODES {
         server.cluster().process(name).restart();
     }
-    assert!(!is_whole(&server, "n1"));
+    assert!(!is_intact(&server, "n1"));
     server.restart();
-    await_whole(&mut server);
+    await_intact(&mut server);
 }

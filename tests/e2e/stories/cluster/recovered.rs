@@ -107,5 +107,5 @@ fn f57_a_cluster_whose_database_is_lost_comes_back_from_its_drives() {
     );
     server.admin_does(&["metadata", "reconcile", "--confirm"]);
     server.client().put(BUCKET, "later", &bodies[2]);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

@@ -42,5 +42,5 @@ fn writes_that_fail_for_an_unknown_reason_make_the_verdict_critical() {
         server.admin_json(&["status"])["verdict"] != "critical"
     });
     verdict.end();
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

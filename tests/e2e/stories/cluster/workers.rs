@@ -146,5 +146,5 @@ fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
         is_right.then_some(()).ok_or(list.to_string())
     });
     verdict.end();
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

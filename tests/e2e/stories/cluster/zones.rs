@@ -60,7 +60,7 @@ fn f19_a_zone_goes_under_load_and_comes_back() {
         assert_one_finding_names(&mut server, other);
         server.cluster().zone(other).for_each(Process::restart);
         verdict.end();
-        server.end_whole(DEADLINE);
+        server.finish_and_verify(DEADLINE);
     }
 }
 
@@ -95,7 +95,7 @@ fn assert_one_finding_names(server: &mut Server, zone: &str) {
 const BUCKET: &str = "begun";
 
 /// An upload of which a part was sent.
-struct Begun {
+struct OpenUpload {
     stream: TcpStream,
     key: String,
     body: Vec<u8>,
@@ -104,7 +104,7 @@ struct Begun {
 
 /// Starts uploads that are larger than a gateway's buffers, so that it cannot switch from a failed
 /// drive to another.
-fn begin_uploads(client: &Client) -> Vec<Begun> {
+fn begin_uploads(client: &Client) -> Vec<OpenUpload> {
     client.create_bucket(BUCKET);
     let uploads = (1..=4).map(|quarters| {
         let (key, body) = (quarters.to_string(), Random::new(quarters).bytes(8 << 20));
@@ -114,7 +114,7 @@ fn begin_uploads(client: &Client) -> Vec<Begun> {
         let mut stream = http::connect(client.address).unwrap();
         stream.write_all(&client.signed(&call)).unwrap();
         stream.write_all(&body[..sent]).unwrap();
-        Begun {
+        OpenUpload {
             stream,
             key,
             body,
@@ -125,7 +125,7 @@ fn begin_uploads(client: &Client) -> Vec<Begun> {
 }
 
 /// Finishes the uploads, all of which must succeed without a retry.
-fn end_uploads(client: &Client, begun: Vec<Begun>) {
+fn end_uploads(client: &Client, begun: Vec<OpenUpload>) {
     for mut upload in begun {
         let rest = &upload.body[upload.sent..];
         // A rejected upload gets its response before the body ends.

@@ -111,7 +111,7 @@ struct Delete {
 
 impl Version {
     /// Records a request for a new lock, which may be in effect from now on.
-    fn wish(&mut self, lock: Lock) {
+    fn request_lock(&mut self, lock: Lock) {
         self.wished = Some(lock);
         for delete in self.deletes.values_mut() {
             delete.may |= lock.allows(delete.bypass);
@@ -161,13 +161,13 @@ struct Target {
 
 /// The expected state of all versions in the locked bucket.
 #[derive(Default)]
-pub(super) struct Kept {
+pub(super) struct LockedVersions {
     versions: Mutex<BTreeMap<String, Version>>,
     deletes: AtomicU64,
     refused: AtomicU64,
 }
 
-impl Kept {
+impl LockedVersions {
     pub(super) fn start(client: &Client) -> Self {
         let call = Call::new("PUT", &format!("/{BUCKET}"));
         client.expect(
@@ -281,7 +281,7 @@ impl Kept {
         if word == "retention" {
             call = call.header(BYPASS, "true");
         }
-        self.change(&id, |version| version.wish(wished));
+        self.change(&id, |version| version.request_lock(wished));
         let answer = answered(round.client.try_send(&call))?;
         self.change(&id, |version| {
             version.wished = None;
@@ -346,8 +346,9 @@ impl Kept {
         let result = answered(round.client.try_send(&call));
         let refused = result.as_ref().ok().map(|answer| {
             assert_eq!(answer.status, 200, "{}", answer.shown());
-            let told = Element::parse(&answer.body);
-            told.all("Error")
+            let bucket_report = Element::parse(&answer.body);
+            bucket_report
+                .all("Error")
                 .map(|error| {
                     (
                         error.text_of("VersionId").to_owned(),
@@ -517,16 +518,16 @@ pub(super) fn recount(server: &Server, client: &Client) {
         page.text_of("NextKeyMarker").clone_into(&mut key);
         page.text_of("NextVersionIdMarker").clone_into(&mut id);
     }
-    let told = told(server, BUCKET);
+    let bucket_report = bucket_report(server, BUCKET);
     let objects = (
-        told["objects"]["count"].as_u64(),
-        told["objects"]["bytes"].as_u64(),
+        bucket_report["objects"]["count"].as_u64(),
+        bucket_report["objects"]["bytes"].as_u64(),
     );
-    assert_eq!(objects, (Some(count), Some(bytes)), "{told:#}");
+    assert_eq!(objects, (Some(count), Some(bytes)), "{bucket_report:#}");
 }
 
 /// Returns a bucket's entry from the admin API.
-pub(super) fn told(server: &Server, bucket: &str) -> Value {
+pub(super) fn bucket_report(server: &Server, bucket: &str) -> Value {
     let list = server.admin_json(&["bucket", "list"]);
     let buckets = list["buckets"].as_array().expect("buckets are listed");
     let found = buckets.iter().find(|it| it["name"] == bucket);

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Round;
-use super::kept::{answered, told};
+use super::kept::{answered, bucket_report};
 use crate::support::client::{Call, Client};
 use crate::support::digest::sha256_hex;
 use crate::support::random::Random;
@@ -224,15 +224,27 @@ fn recount(server: &Server, client: &Client) {
             bytes += part.text_of("Size").parse::<u64>().unwrap();
         }
     }
-    let told = told(server, BUCKET);
-    let totals = |count: &str| (told[count]["count"].as_u64(), told[count]["bytes"].as_u64());
+    let bucket_report = bucket_report(server, BUCKET);
+    let totals = |count: &str| {
+        (
+            bucket_report[count]["count"].as_u64(),
+            bucket_report[count]["bytes"].as_u64(),
+        )
+    };
     assert_eq!(
         totals("objects"),
         (Some(count), Some(of_objects)),
-        "{told:#}"
+        "{bucket_report:#}"
     );
-    assert_eq!(totals("counted"), (Some(count), Some(bytes)), "{told:#}");
-    assert!(count <= MAX_OBJECTS && bytes <= MAX_BYTES, "{told:#}");
+    assert_eq!(
+        totals("counted"),
+        (Some(count), Some(bytes)),
+        "{bucket_report:#}"
+    );
+    assert!(
+        count <= MAX_OBJECTS && bytes <= MAX_BYTES,
+        "{bucket_report:#}"
+    );
     for upload in uploads.all("Upload") {
         client.expect(204, &of_upload("DELETE", upload));
     }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::kept::Kept;
+use self::kept::LockedVersions;
 use self::limited::Limited;
 use crate::support::client::Client;
 use crate::support::random::Random;
@@ -44,7 +44,7 @@ impl Round<'_> {
 fn locks_and_quotas_hold_across_kill_9() {
     let mut server = Server::start("locks");
     let client = server.client();
-    let kept = Kept::start(&client);
+    let kept = LockedVersions::start(&client);
     let mut limited = Limited::start(&server, &client);
     let mut random = Random::new(5);
     for number in 0..ROUNDS {
@@ -87,5 +87,5 @@ fn locks_and_quotas_hold_across_kill_9() {
     kept.assert_much_happened();
     limited.assert_much_happened();
     kept::recount(&server, &client);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }

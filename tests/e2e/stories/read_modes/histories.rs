@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{BUCKET, DEADLINE, READ, SESSION, STALENESS, Stage, get, token};
+use super::{BUCKET, DEADLINE, Fixture, READ, SESSION, STALENESS, get, token};
 use crate::support::client::Call;
 use crate::support::http::Response;
 use crate::support::random::Random;
@@ -27,7 +27,7 @@ struct History {
     is_over: AtomicBool,
 }
 
-pub(super) fn sessions_and_bounds_hold_while_replay_stops_and_goes(stage: &Stage) {
+pub(super) fn sessions_and_bounds_hold_while_replay_stops_and_goes(stage: &Fixture) {
     let history = &History::default();
     thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
@@ -55,7 +55,7 @@ pub(super) fn sessions_and_bounds_hold_while_replay_stops_and_goes(stage: &Stage
 }
 
 impl History {
-    fn run_client(&self, stage: &Stage, own: usize) {
+    fn run_client(&self, stage: &Fixture, own: usize) {
         let mut random = Random::new(own as u64 + 1);
         let (mut session, mut seen) = ("new".to_owned(), [0; CLIENTS]);
         let began = Instant::now();
@@ -94,7 +94,7 @@ impl History {
 
     /// Checks a bounded read against the staleness that its response states, which is stricter than
     /// the bound.
-    fn read_bounded(&self, stage: &Stage, key: usize) {
+    fn read_bounded(&self, stage: &Fixture, key: usize) {
         let sent = Instant::now();
         let response = stage
             .west

@@ -96,20 +96,20 @@ fn without_a_standby_every_mode_is_strong() {
 #[test]
 #[ignore = "long: use tests/run"]
 fn a_region_reads_from_its_standby_as_far_as_each_mode_allows() {
-    let mut stage = Stage::start();
+    let mut stage = Fixture::start();
     histories::sessions_and_bounds_hold_while_replay_stops_and_goes(&stage);
     stage.a_paused_standby_is_stale_or_passed_over();
     stage.without_the_leader_reads_go_on_within_their_bounds();
 }
 
-struct Stage {
+struct Fixture {
     server: Server,
     pair: Pair,
     east: Client,
     west: Client,
 }
 
-impl Stage {
+impl Fixture {
     fn start() -> Self {
         let pair = Pair::start().expect("PostgreSQL is installed");
         let config = format!(

@@ -15,7 +15,7 @@ use crate::support::digest::md5_base64;
 use crate::support::lab::wait_until;
 use crate::support::server::binary;
 
-enum Way {
+enum AccessPath {
     S3(Call),
     /// The arguments of `holdfast admin`.
     Admin(&'static str),
@@ -23,13 +23,13 @@ enum Way {
     AuditEvent,
     LinkFailures,
 }
-use Way::{Admin, S3};
+use AccessPath::{Admin, S3};
 
 const BUCKET: &str = "arn:aws:s3:::payroll";
 const KEY: &str = "secret/a";
 const ALIAS: &str = "payroll--v1-s3alias";
 
-fn reads() -> Vec<Way> {
+fn reads() -> Vec<AccessPath> {
     let mut ways = vec![S3(rule())];
     for bucket in ["payroll", ALIAS, "fork", "fork--v1-s3alias", "second-fork"] {
         let copy = Call::object("PUT", "replica", "copy");
@@ -41,13 +41,13 @@ fn reads() -> Vec<Way> {
     ways
 }
 
-fn listings() -> Vec<Way> {
+fn listings() -> Vec<AccessPath> {
     let mut ways = vec![
         S3(Call::new("GET", "/payroll").flag("x-holdfast-changes")),
         S3(notification()),
-        Way::Trace,
-        Way::AuditEvent,
-        Way::LinkFailures,
+        AccessPath::Trace,
+        AccessPath::AuditEvent,
+        AccessPath::LinkFailures,
         Admin("history changes payroll"),
         Admin("snapshot diff payroll v1"),
         Admin("link conflicts payroll"),
@@ -83,7 +83,7 @@ fn setting(bucket: &str, name: &str, document: &[u8]) -> Call {
 /// Each row has a bucket, Deny statements for it, and the operations that each statement must
 /// refuse.
 #[rustfmt::skip]
-fn table() -> [(&'static str, Vec<Value>, Vec<Way>); 3] {
+fn table() -> [(&'static str, Vec<Value>, Vec<AccessPath>); 3] {
     let read = |keys: &str| deny("s3:GetObject", &format!("{BUCKET}/{keys}"));
     let list = || deny("s3:List*", BUCKET);
     let when = |statement, condition| with(statement, "Condition", condition);
@@ -103,7 +103,7 @@ fn table() -> [(&'static str, Vec<Value>, Vec<Way>); 3] {
 pub(super) fn run(stage: &Stage) -> Vec<String> {
     prepare(stage);
     let mut failures = Vec::new();
-    let mut expect = |expected: bool, ways: &[Way], case: &Value| {
+    let mut expect = |expected: bool, ways: &[AccessPath], case: &Value| {
         for way in ways {
             let (is_allowed, shown) = send(stage, way);
             if is_allowed != Some(expected) {
@@ -193,10 +193,10 @@ fn prepare(stage: &Stage) {
 
 /// Sends the request. Returns whether it was allowed (`None` if it failed for another reason), and
 /// a description.
-fn send(stage: &Stage, way: &Way) -> (Option<bool>, String) {
+fn send(stage: &Stage, way: &AccessPath) -> (Option<bool>, String) {
     let client = &stage.ann.client;
     let (is_allowed, is_denied, shown) = match way {
-        Way::Trace => {
+        AccessPath::Trace => {
             let trace = || Call::new("GET", "/admin/v1/trace");
             let first: Value = serde_json::from_str(&admin_text(stage, &stage.root, &trace()))
                 .expect("a page of the trace");
@@ -208,12 +208,14 @@ fn send(stage: &Stage, way: &Way) -> (Option<bool>, String) {
                     .query("access_key", &stage.root.signer.access_key),
             );
         }
-        Way::AuditEvent => {
+        AccessPath::AuditEvent => {
             let refusal = stage.anonymous.send(&Call::object("GET", "payroll", KEY));
             let id = refusal.header("x-amz-request-id").expect("a request id");
             return report(stage, &Call::new("GET", &format!("/admin/v1/audit/{id}")));
         }
-        Way::LinkFailures => return report(stage, &Call::new("GET", "/admin/v1/link-status")),
+        AccessPath::LinkFailures => {
+            return report(stage, &Call::new("GET", "/admin/v1/link-status"));
+        }
         S3(call) => {
             let response = client.send(call);
             (

@@ -6,7 +6,7 @@
 
 /// What exists before a request is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Given {
+pub(super) enum Precondition {
     /// No bucket, so only the caller's own policies apply.
     Nothing,
     /// An empty bucket with object lock, and therefore with versions.
@@ -21,11 +21,12 @@ pub(super) enum Given {
     Snapshot,
 }
 
-/// A request. `{bucket}`, `{guest}` and the names that [`Given`] defines are replaced in all its texts.
+/// A request. `{bucket}`, `{guest}` and the names that [`Precondition`] defines are replaced in all
+/// its texts.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {
     pub(crate) operation: &'static str,
-    pub(super) given: Given,
+    pub(super) given: Precondition,
     pub(super) has_acls: bool,
     /// The method, and the path and query below the bucket.
     pub(super) request: &'static str,
@@ -60,7 +61,7 @@ impl Row {
     }
 }
 
-fn given(given: Given) -> impl Fn(&'static str, &'static str, u16, &'static str) -> Row {
+fn given(given: Precondition) -> impl Fn(&'static str, &'static str, u16, &'static str) -> Row {
     move |operation, request, status, needs| Row {
         operation,
         given,
@@ -101,7 +102,7 @@ const TAGS: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></Ta
 
 #[rustfmt::skip]
 fn buckets() -> Vec<Row> {
-    let (account, bucket, group) = (given(Given::Nothing), given(Given::Bucket), given(Given::Group));
+    let (account, bucket, group) = (given(Precondition::Nothing), given(Precondition::Bucket), given(Precondition::Group));
     vec![
         account("ListBuckets", "GET", 200, "ListAllMyBuckets"),
         account("CreateBucket", "PUT", 200, "CreateBucket"),
@@ -129,7 +130,7 @@ fn buckets() -> Vec<Row> {
 /// A 404 or 400 here comes from the operation itself, so it shows that the request was allowed.
 #[rustfmt::skip]
 fn settings() -> Vec<Row> {
-    let row = given(Given::Bucket);
+    let row = given(Precondition::Bucket);
     vec![
         row("GetBucketAccelerateConfiguration", "GET ?accelerate", 200, "GetAccelerateConfiguration"),
         row("GetBucketLocation", "GET ?location", 200, "GetBucketLocation"),
@@ -208,8 +209,8 @@ fn objects() -> Vec<Row> {
     const RETENTION: &str =
         "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2098-01-01T00:00:00Z</RetainUntilDate></Retention>";
     const ATTRIBUTES: &[(&str, &str)] = &[("x-amz-object-attributes", "ETag")];
-    let (row, retained) = (given(Given::Object(&[])), given(Given::Object(RETAINED)));
-    let (held, archived) = (given(Given::Object(HELD)), given(Given::Object(&[("x-amz-storage-class", "GLACIER")])));
+    let (row, retained) = (given(Precondition::Object(&[])), given(Precondition::Object(RETAINED)));
+    let (held, archived) = (given(Precondition::Object(HELD)), given(Precondition::Object(&[("x-amz-storage-class", "GLACIER")])));
     vec![
         row("GetObject", "GET /old", 200, "GetObject@old"),
         row("GetObject", "GET /old?versionId={version}", 200, "GetObjectVersion@old"),
@@ -254,8 +255,8 @@ fn writes() -> Vec<Row> {
     const EVERYTHING: &str =
         "PutObject@new PutObjectTagging@new PutObjectAcl@new PutObjectRetention@new PutObjectLegalHold@new";
     let everything = |row: Row| row.headers(TAGGED).header(ACL, "public-read").headers(RETAINED).headers(HELD).with_acls();
-    let (empty, object, upload) = (given(Given::Bucket), given(Given::Object(&[])), given(Given::Upload));
-    let tagged = given(Given::Object(TAGGED));
+    let (empty, object, upload) = (given(Precondition::Bucket), given(Precondition::Object(&[])), given(Precondition::Upload));
+    let tagged = given(Precondition::Object(TAGGED));
     let (old, old_version) = ("/{bucket}/old", "/{bucket}/old?versionId={version}");
     let part = "PUT /new?partNumber=2&uploadId={upload}";
     vec![
@@ -299,7 +300,7 @@ fn writes() -> Vec<Row> {
 #[rustfmt::skip]
 fn lists_of_keys() -> Vec<Row> {
     const VERSION: &str = "<Delete><Object><Key>old</Key><VersionId>{version}</VersionId></Object></Delete>";
-    let (row, retained) = (given(Given::Object(&[])), given(Given::Object(RETAINED)));
+    let (row, retained) = (given(Precondition::Object(&[])), given(Precondition::Object(RETAINED)));
     vec![
         row("GetObjects", "POST ?x-holdfast-get-objects", 200, "GetObject@old")
             .body("<GetObjects><Object><Key>old</Key></Object></GetObjects>"),
@@ -313,7 +314,7 @@ fn lists_of_keys() -> Vec<Row> {
 #[rustfmt::skip]
 fn history() -> Vec<Row> {
     const AS_OF: &[(&str, &str)] = &[("x-holdfast-as-of", "{snapshot}")];
-    let row = given(Given::Snapshot);
+    let row = given(Precondition::Snapshot);
     vec![
         row("CreateSnapshot", "POST ?x-holdfast-snapshot={unused}", 200, "holdfast:CreateSnapshot"),
         row("ListSnapshots", "GET ?x-holdfast-snapshots", 200, "holdfast:ListSnapshots"),

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::table::{Given, Row};
+use super::table::{Precondition, Row};
 use super::{Stage, allow, allow_both_services, deny, with};
 use crate::stories::operations::name_of;
 use crate::support::client::{Call, Client};
@@ -39,7 +39,7 @@ pub(super) fn run(stage: &Stage, row: &Row, bucket: String) -> Vec<String> {
     trial.without_policies();
     trial.with_user_policies();
     trial.with_session_policies();
-    if row.given != Given::Nothing {
+    if row.given != Precondition::Nothing {
         trial.with_bucket_policies();
     }
     trial.failures
@@ -79,7 +79,7 @@ impl<'a> Trial<'a> {
             snapshots_taken: 0,
             failures: Vec::new(),
         };
-        if row.given != Given::Nothing {
+        if row.given != Precondition::Nothing {
             trial.create_bucket();
         }
         trial
@@ -95,7 +95,7 @@ impl<'a> Trial<'a> {
             "a session of a role without a policy",
         );
         self.expect(Denied, &stage.anonymous, "anonymous");
-        if self.row.given != Given::Nothing {
+        if self.row.given != Precondition::Nothing {
             self.expect(Denied, &stage.guest, "another account");
             self.expect(Denied, &stage.guest_admin.client, "its user with s3:*");
         }
@@ -296,15 +296,15 @@ impl<'a> Trial<'a> {
             ("{guest}", self.stage.guest_canonical_id.clone()),
         ];
         match self.row.given {
-            Given::Nothing => drop(root.send(&Call::new("DELETE", &path))),
-            Given::Bucket => self.restore_bucket(),
-            Given::Object(headers) => self.put_object(headers),
-            Given::Upload => {
+            Precondition::Nothing => drop(root.send(&Call::new("DELETE", &path))),
+            Precondition::Bucket => self.restore_bucket(),
+            Precondition::Object(headers) => self.put_object(headers),
+            Precondition::Upload => {
                 self.put_object(&[]);
                 self.begin_upload();
             }
-            Given::Group => self.open_group(),
-            Given::Snapshot => {
+            Precondition::Group => self.open_group(),
+            Precondition::Snapshot => {
                 self.put_object(&[]);
                 self.take_snapshot();
             }

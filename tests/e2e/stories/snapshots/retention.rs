@@ -28,7 +28,7 @@ fn history_is_kept_as_its_settings_say() {
         scope.spawn(|| a_schedule_deletes_its_oldest_snapshots(client, admin));
         scope.spawn(|| root_can_not_shorten_a_lock(client, admin));
     });
-    server.end_whole(Duration::from_secs(60));
+    server.finish_and_verify(Duration::from_secs(60));
 }
 
 fn a_moment_shows_no_later_write(client: &Client, admin: &Admin) {

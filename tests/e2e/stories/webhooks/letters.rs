@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::receiver::{Manner, Receiver};
+use super::receiver::{Receiver, ResponseMode};
 use super::{BUCKET, EVERYTHING, LONG, make, notify, queue};
 use crate::support::random::Random;
 use crate::support::server::Server;
@@ -60,7 +60,7 @@ fn arrivals(receiver: &Receiver) -> BTreeMap<String, Vec<String>> {
 #[test]
 #[ignore = "long: use tests/run"]
 fn letters_are_posted_again_in_order_through_kill_9() {
-    let receiver = Receiver::start(Manner::Picky);
+    let receiver = Receiver::start(ResponseMode::Picky);
     let mut server = start("letters", &receiver);
     let client = server.client();
     for number in 0..EVENTS {
@@ -150,7 +150,7 @@ fn letters_are_posted_again_in_order_through_kill_9() {
 #[test]
 #[ignore = "long: use tests/run"]
 fn letters_are_thrown_away_by_name_or_all() {
-    let receiver = Receiver::start(Manner::Picky);
+    let receiver = Receiver::start(ResponseMode::Picky);
     let mut server = start("letters-discarded", &receiver);
     let client = server.client();
     for number in 0..3 {

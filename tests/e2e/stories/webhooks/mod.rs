@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use self::receiver::{Manner, Receiver};
+use self::receiver::{Receiver, ResponseMode};
 use crate::support::client::{Call, Client, Payload};
 use crate::support::random::Random;
 use crate::support::server::Server;
@@ -52,7 +52,7 @@ const EVERYTHING: [&str; 2] = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"];
 /// The writers' record of one key: the ETags that were attempted and acknowledged, and how many
 /// deletes must have removed an object.
 #[derive(Debug, Default)]
-struct Known {
+struct KeyHistory {
     tried: BTreeSet<String>,
     acknowledged: BTreeSet<String>,
     removals: u64,
@@ -60,12 +60,12 @@ struct Known {
 
 #[derive(Default)]
 struct History {
-    keys: Mutex<BTreeMap<String, Known>>,
+    keys: Mutex<BTreeMap<String, KeyHistory>>,
     number: AtomicU64,
 }
 
 impl History {
-    fn with(&self, key: &str, change: impl FnOnce(&mut Known)) {
+    fn with(&self, key: &str, change: impl FnOnce(&mut KeyHistory)) {
         change(self.keys.lock().unwrap().entry(key.to_owned()).or_default());
     }
 }
@@ -75,7 +75,7 @@ impl History {
 fn every_acknowledged_change_is_told_in_order_through_kill_9() {
     let mut server = Server::start("webhooks");
     let client = server.client();
-    let receiver = Receiver::start(Manner::Moody);
+    let receiver = Receiver::start(ResponseMode::Moody);
     make(&server, "hook", &receiver);
     client.create_bucket(BUCKET);
     client.expect(200, &notify(BUCKET, &queue("all", "hook", &EVERYTHING, "")));
@@ -252,7 +252,7 @@ fn missing(receiver: &Receiver, history: &History) -> Vec<String> {
 fn only_what_was_meant_is_posted_to() {
     let mut server = Server::start("webhooks-guard");
     let client = server.client();
-    let receiver = Receiver::start(Manner::Good);
+    let receiver = Receiver::start(ResponseMode::Good);
     let port = receiver.port();
     let token_file = server.data().join("token");
     std::fs::write(&token_file, "canary-token-4711\n").unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Stdio};
 
-use super::receiver::{Manner, Receiver};
+use super::receiver::{Receiver, ResponseMode};
 use super::{BUCKET, EVERYTHING, LONG, make, notify, queue};
 use crate::support::postgres;
 use crate::support::server::{Server, postgres};
@@ -12,7 +12,7 @@ use crate::support::server::{Server, postgres};
 fn start(name: &str) -> (Server, Receiver) {
     let mut server = Server::prepare(name).on_sqlite().on_postgres();
     server.restart();
-    let receiver = Receiver::start(Manner::Good);
+    let receiver = Receiver::start(ResponseMode::Good);
     make(&server, "hook", &receiver);
     let client = server.client();
     client.create_bucket(BUCKET);

@@ -13,7 +13,7 @@ use crate::support::random::Random;
 
 /// How the receiver responds to events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum ResponseMode {
     Good,
     Moody,
     /// Rejects events whose key begins with `poison`, until `cure` is called.
@@ -31,7 +31,7 @@ pub(super) struct Event {
 }
 
 #[derive(Default)]
-struct Heard {
+struct ReceiverState {
     connections: AtomicU64,
     is_cured: AtomicBool,
     requests: Mutex<Vec<String>>,
@@ -40,14 +40,14 @@ struct Heard {
 
 pub(super) struct Receiver {
     port: u16,
-    heard: Arc<Heard>,
+    heard: Arc<ReceiverState>,
 }
 
 impl Receiver {
-    pub(super) fn start(manner: Manner) -> Self {
+    pub(super) fn start(manner: ResponseMode) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let heard = Arc::new(Heard::default());
+        let heard = Arc::new(ReceiverState::default());
         let shared = Arc::clone(&heard);
         // The thread ends with the test process.
         thread::spawn(move || {
@@ -98,13 +98,13 @@ impl Receiver {
     }
 }
 
-fn serve(stream: TcpStream, manner: Manner, heard: &Heard, number: u64) {
+fn serve(stream: TcpStream, manner: ResponseMode, heard: &ReceiverState, number: u64) {
     let mut random = Random::new(number);
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut stream = stream;
     while let Some((head, body)) = read_request(&mut reader) {
         heard.requests.lock().unwrap().push(head + &body);
-        let is_picky = manner == Manner::Picky && !heard.is_cured.load(Ordering::SeqCst);
+        let is_picky = manner == ResponseMode::Picky && !heard.is_cured.load(Ordering::SeqCst);
         if is_picky && body.contains("\"key\":\"poison") {
             let refused = "HTTP/1.1 422 Not This\r\ncontent-length: 0\r\n\r\n";
             if stream.write_all(refused.as_bytes()).is_err() {
@@ -112,7 +112,7 @@ fn serve(stream: TcpStream, manner: Manner, heard: &Heard, number: u64) {
             }
             continue;
         }
-        let mood = if manner == Manner::Moody {
+        let mood = if manner == ResponseMode::Moody {
             random.below(100)
         } else {
             99
@@ -133,7 +133,7 @@ fn serve(stream: TcpStream, manner: Manner, heard: &Heard, number: u64) {
     }
 }
 
-fn take(heard: &Heard, body: &str) {
+fn take(heard: &ReceiverState, body: &str) {
     let message: Value = serde_json::from_str(body).unwrap();
     for record in message["Records"].as_array().into_iter().flatten() {
         let object = &record["s3"]["object"];

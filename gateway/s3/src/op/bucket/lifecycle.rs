@@ -275,7 +275,7 @@ fn check(rule: &LifecycleRule) -> Result<(), S3Error> {
     let filter = rule.filter();
     check_filter(&filter)?;
     let marker = rule.expiration == Some(LifecycleExpiration::ExpiredObjectDeleteMarker);
-    for (action, is_there) in [
+    for (action, is_present) in [
         ("AbortIncompleteMultipartUpload", rule.abort_days.is_some()),
         ("ExpiredObjectDeleteMarker", marker),
     ] {
@@ -284,10 +284,10 @@ fn check(rule: &LifecycleRule) -> Result<(), S3Error> {
                 "{action} cannot be specified with {what}."
             )))
         };
-        if is_there && !filter.tags.is_empty() {
+        if is_present && !filter.tags.is_empty() {
             return cannot("Tags");
         }
-        if is_there && (filter.larger_than.is_some() || filter.smaller_than.is_some()) {
+        if is_present && (filter.larger_than.is_some() || filter.smaller_than.is_some()) {
             return cannot("Object Size");
         }
     }

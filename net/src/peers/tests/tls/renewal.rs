@@ -111,8 +111,8 @@ async fn a_renewer_certifies_no_new_key() {
             foreign.key,
         ),
     ] {
-        let shown = Issued { certificate, key };
-        let mut connection = cluster.stranger("node/n1", at, Some(&shown)).await;
+        let presented = Issued { certificate, key };
+        let mut connection = cluster.stranger("node/n1", at, Some(&presented)).await;
         assert_eq!(connection.send(put()).await, refused());
     }
 }

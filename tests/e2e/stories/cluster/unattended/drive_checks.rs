@@ -29,7 +29,7 @@ fn put(server: &mut Server, prefix: &str, count: usize, body: &[u8]) {
     for number in 0..count {
         client.put(BUCKET, &format!("{prefix}/{number}"), body);
     }
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
 }
 
 /// The drives of a node, or one drive of `serve`: together they have one fragment of each large object.
@@ -69,7 +69,7 @@ fn await_finding(server: &mut Server, code: &str) -> Value {
 fn repair(server: &mut Server) {
     server.admin_does(&["worker", "resume", "repair"]);
     // A quick verification sees the queued repairs, but does not detect corruption itself.
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
     server
         .verify_live(&["--deep"])
         .assert_whole("after the repair");
@@ -95,9 +95,9 @@ fn deleted_files_are_rebuilt(server: Server) {
             server.admin_does(&["repair", "run"]);
             !files(&drives, folder).is_empty()
         });
-        server.wait_until_whole(DEADLINE);
+        server.wait_until_intact(DEADLINE);
     }
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]

@@ -178,7 +178,7 @@ fn the_drives_rebuild_a_destroyed_database_without_one_node() {
     server.admin_does(&["metadata", "reconcile", "--confirm"]);
     client.put(BUCKET, "later", &body);
     await_journal(&server);
-    server.end_whole(DEADLINE);
+    server.finish_and_verify(DEADLINE);
 }
 
 #[test]

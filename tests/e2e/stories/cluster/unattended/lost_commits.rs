@@ -90,8 +90,8 @@ fn every_s3_write(stage: &Stage, proxy: &Proxy) -> Vec<String> {
                 uncut.remove(row.operation);
             }
             let is_usual = response.status == usual.status
-                && says(&response, "<Error>") == says(&usual, "<Error>");
-            if !is_usual && !says(&response, UNKNOWN) {
+                && body_contains(&response, "<Error>") == body_contains(&usual, "<Error>");
+            if !is_usual && !body_contains(&response, UNKNOWN) {
                 let (operation, response) = (row.operation, response.shown());
                 failures.push(format!("{operation}, {fault:?}: {response}"));
             }
@@ -101,7 +101,7 @@ fn every_s3_write(stage: &Stage, proxy: &Proxy) -> Vec<String> {
     failures
 }
 
-fn says(response: &Response, text: &str) -> bool {
+fn body_contains(response: &Response, text: &str) -> bool {
     String::from_utf8_lossy(&response.body).contains(text)
 }
 

@@ -184,7 +184,7 @@ fn put_films(server: &mut Server) {
     for key in KEYS {
         client.put(BUCKET, key, &film());
     }
-    server.wait_until_whole(DEADLINE);
+    server.wait_until_intact(DEADLINE);
 }
 
 /// Moves all objects to 3+2 on the default class of drives, by a lifecycle rule.

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use super::bodies::Body;
 use super::versions::{self, Version};
 use super::{ASYNC, MODES, SEMI_SYNC, SYNC, attempt};
-use crate::stories::cluster::history::{Act, History, Value};
+use crate::stories::cluster::history::{History, KeyOperation, Value};
 use crate::support::client::{Call, Client};
 use crate::support::digest::md5_hex;
 use crate::support::lab::{Lab, Site, eventually};
@@ -257,13 +257,13 @@ impl Clients {
         let body = Body::new(random.between(100, 130_000));
         let put = |bucket| Call::object("PUT", bucket, key).body(&body.bytes());
         match operation {
-            Operation::Put => self.write(client, key, &put(CONTENDED), &[], Act::Write),
+            Operation::Put => self.write(client, key, &put(CONTENDED), &[], KeyOperation::Write),
             Operation::Delete => self.write(
                 client,
                 key,
                 &Call::object("DELETE", CONTENDED, key),
                 &[],
-                Act::Write,
+                KeyOperation::Write,
             ),
             Operation::Swap => {
                 let seen = self.read(client, "HEAD", key)?;
@@ -272,7 +272,7 @@ impl Clients {
                     None => put(CONTENDED).header("if-none-match", "*"),
                 };
                 self.write(client, key, &call, &[404, 409, 412], |value| {
-                    Act::Swap(seen, value)
+                    KeyOperation::Swap(seen, value)
                 })
             }
             Operation::Get => self.read(client, "GET", key).map(drop),
@@ -324,14 +324,14 @@ impl Clients {
         key: &str,
         call: &Call,
         refusals: &[u16],
-        act: impl FnOnce(Value) -> Act,
+        act: impl FnOnce(Value) -> KeyOperation,
     ) -> Result<(), String> {
         let value = (call.method == "PUT").then(|| md5_hex(&call.body));
         let began = self.now();
         let answer = attempt(client, call, &[&[200, 204], refusals].concat());
         match &answer {
             Ok(answer) if refusals.contains(&answer.status) => {}
-            Ok(_) => self.history.answered(key, began, act(value)),
+            Ok(_) => self.history.record_response(key, began, act(value)),
             Err(_) => self.history.unanswered(key, began, value),
         }
         answer.map(drop)
@@ -341,7 +341,8 @@ impl Clients {
         let began = self.now();
         let answer = attempt(client, &Call::object(method, CONTENDED, key), &[200, 404])?;
         let value = (answer.status == 200).then(|| answer.etag());
-        self.history.answered(key, began, Act::Read(value.clone()));
+        self.history
+            .record_response(key, began, KeyOperation::Read(value.clone()));
         if method == "GET" && value.is_some() {
             assert_eq!(
                 md5_hex(&answer.body),
@@ -359,7 +360,8 @@ impl Clients {
         for key in KEYS {
             let entry = page.all("Contents").find(|it| it.text_of("Key") == key);
             let etag = entry.map(|it| it.text_of("ETag").trim_matches('"').to_owned());
-            self.history.answered(key, began, Act::Read(etag));
+            self.history
+                .record_response(key, began, KeyOperation::Read(etag));
         }
         Ok(())
     }
