@@ -19,20 +19,15 @@ mod server;
 mod standby_gateway;
 pub(crate) mod storage_node;
 mod waiting;
-pub(crate) mod worker;
 
-use std::time::Duration;
-
-use anyhow::Context;
 use clap::{Args, Subcommand};
 use holdfast_types::Layout;
 
 pub(crate) use self::saved_certificate::SavedCertificate;
-use crate::block_on;
 use crate::cli::{GatewayArgs, RoleArgs, ServeArgs};
 use crate::config::Role;
-use crate::serve::listen;
-use crate::start::{Settings, process};
+use crate::serve::{listen, run_server};
+use crate::start::Settings;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -68,7 +63,7 @@ pub(crate) fn command(command: ClusterCommand) -> anyhow::Result<()> {
                 s3: args.gateway.s3,
                 ..args.gateway.role.into()
             };
-            machine::run(Settings::of(Role::Cluster, args)?).await
+            machine::run(Settings::for_role(Role::Cluster, args)?).await
         }),
     }
 }
@@ -80,7 +75,7 @@ pub(crate) fn gateway(args: GatewayArgs) -> anyhow::Result<()> {
             s3: args.s3,
             ..args.role.into()
         };
-        server::run(Role::Gateway, Settings::of(Role::Gateway, args)?).await
+        server::run(Role::Gateway, Settings::for_role(Role::Gateway, args)?).await
     })
 }
 
@@ -88,7 +83,7 @@ pub(crate) fn gateway(args: GatewayArgs) -> anyhow::Result<()> {
 pub(crate) fn worker(args: RoleArgs) -> anyhow::Result<()> {
     run(async {
         Role::Worker.warn_of_flag("--listen", "HOLDFAST_LISTEN", args.listen.is_some());
-        server::run(Role::Worker, Settings::of(Role::Worker, args.into())?).await
+        server::run(Role::Worker, Settings::for_role(Role::Worker, args.into())?).await
     })
 }
 
@@ -99,16 +94,7 @@ pub(crate) fn storage_node(args: RoleArgs) -> anyhow::Result<()> {
 
 fn run(role: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     crate::logging::start()?;
-    process::prepare()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .thread_name("holdfast")
-        .build()
-        .context("can't start the runtime")?;
-    let served = block_on(&runtime, role);
-    // Blocked I/O on a hung drive must not keep the process alive.
-    runtime.shutdown_timeout(Duration::from_secs(5));
-    served
+    run_server(role)
 }
 
 /// Prints a startup line to standard output, for an operator who starts the process by hand.

@@ -10,8 +10,6 @@ use clap::Args;
 use holdfast_admin_cli::maintenance::verify::show::position;
 use holdfast_admin_cli::maintenance::verify::{DepthArgs, tell};
 use holdfast_admin_cli::text::progress::Progress;
-use holdfast_codec::Vectorized;
-use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_types::FragmentStore;
 use holdfast_workers::WorkerConfig;
 use holdfast_workers::healing::verify::{Report, Verifier, Watch};
@@ -19,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::block_on;
 use crate::config::{Config, METADATA_URL, MetadataConfig};
+use crate::roles::gateway::unobserved_blobs;
 use crate::start::inspect;
-use crate::start::journal::kept_on;
+use crate::start::journal::file_stores_in_use;
 
 /// Options of `verify`.
 #[derive(Debug, Args)]
@@ -55,8 +54,8 @@ pub(crate) fn run(args: &VerifyArgs) -> anyhow::Result<()> {
     tell(&report, args.json)
 }
 
-/// Returns how old a fragment without a row must be before it is reported. By then the inventory
-/// must have found it.
+/// Returns how old a fragment without a metadata row must be before it is reported. By then the
+/// inventory, the worker that compares the drives with the metadata, must have found it.
 pub(crate) fn grace_ms(workers: &WorkerConfig) -> u64 {
     let found_after = workers
         .unknown_age_seconds
@@ -69,19 +68,15 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
         Some(file) => Config::read(file)?.0,
         None => Config::default(),
     };
-    let url = MetadataConfig::over(std::env::var_os(METADATA_URL), config.metadata)?.url;
+    let url =
+        MetadataConfig::with_environment(std::env::var_os(METADATA_URL), config.metadata)?.url;
     let opened = inspect::open(&args.data, url).await?;
     let store: Arc<dyn FragmentStore> = Arc::clone(&opened.store) as Arc<dyn FragmentStore>;
     let verifier = Verifier {
         metadata: opened.metadata.clone(),
-        blobs: Blobs::new(
-            Arc::clone(&store),
-            Arc::new(Vectorized::new()),
-            &holdfast_erasure::Config::default(),
-            Arc::new(NoObserver),
-        ),
+        blobs: unobserved_blobs(Arc::clone(&store)),
         store,
-        journal: kept_on(&opened.store, &opened.metadata),
+        journal: file_stores_in_use(&opened.store, &opened.metadata),
         clock: Arc::clone(&opened.clock),
         region: opened.region.clone(),
         grace_ms: grace_ms(&config.worker),

@@ -18,7 +18,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ),
     (
         "console",
-        "admin admin-api gateway iam identity metadata model net s3",
+        "admin admin-api gateway iam identity metadata model net s3 s3-client",
     ),
     (
         "admin",
@@ -143,7 +143,10 @@ fn each_crate_imports_only_what_it_may() {
                 row(&imported) > row(name),
                 "{name} imports {imported}, which is above it"
             );
-            let mut allowed = MAY_IMPORT[row(name)].1.split(' ').chain(["runtime", "macros"]);
+            let mut allowed = MAY_IMPORT[row(name)]
+                .1
+                .split(' ')
+                .chain(["runtime", "macros"]);
             assert!(
                 allowed.any(|it| it == short(&imported)),
                 "{name} may not import {imported}"

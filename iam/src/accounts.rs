@@ -1,4 +1,8 @@
-//! Accounts. Only principals of the first account have the `admin:` actions that manage them.
+//! The IAM calls on accounts. An account owns buckets and users. The *first account* exists in
+//! every store, and only its principals have the `admin:` actions that manage the others.
+//!
+//! A [`Session`] is one authenticated request. Its `change` commits a plan, and plans again after a
+//! concurrent change.
 
 use holdfast_identity::AccountId;
 use holdfast_macros::boxed;
@@ -74,7 +78,7 @@ impl Session {
             .metadata()
             .accounts(page.after(), page.fetch_limit()?)
             .await?;
-        page.cut(accounts, |account| account.name.to_ascii_lowercase())
+        page.build_page(accounts, |account| account.name.to_ascii_lowercase())
     }
 
     /// Changes the display name of an account other than the first.

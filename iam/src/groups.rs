@@ -1,4 +1,7 @@
 //! Groups and their members. Joining or leaving a group adds or removes all of its policies.
+//!
+//! The calls are methods of [`Session`], which is one authenticated request. Its `change` commits a
+//! plan, and plans again after a concurrent change.
 
 use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamUser};
@@ -45,7 +48,7 @@ impl Session {
             .await?;
         Ok((
             group,
-            page.cut(members, |user| user.name.to_ascii_lowercase())?,
+            page.build_page(members, |user| user.name.to_ascii_lowercase())?,
         ))
     }
 

@@ -1,4 +1,5 @@
-//! Finds users, groups and roles for a call, and reads the policies that they hold.
+//! Finds users, groups and roles for an IAM call, and reads their policies. A *holder* is any of
+//! the three, as the owner of inline and attached policies.
 
 use holdfast_metadata::identity::{IamGroup, IamRole, IamUser};
 
@@ -110,7 +111,7 @@ impl Session {
             .metadata()
             .iam_list::<T>(self.account, page.prefix(), page.after(), limit)
             .await?;
-        page.cut(items, |item| item.name().to_ascii_lowercase())
+        page.build_page(items, |item| item.name().to_ascii_lowercase())
     }
 
     /// Returns the inline and attached policies of a user, group or role.

@@ -1,8 +1,8 @@
 //! Authentication between the processes of a cluster.
 //!
-//! A process that serves peers knows who sent each request. Nodes accept requests from gateways and
-//! workers, but never from each other. A gateway or worker talks only to the node that it intended
-//! to reach.
+//! A *peer* is a gateway, a worker or a storage node. A process that serves peers knows which of
+//! them sent each request. Nodes accept requests from gateways and workers, but never from each
+//! other. A gateway or worker talks only to the node that it intended to reach.
 //!
 //! Peers authenticate by mutual TLS under the cluster's own certificate authority
 //! ([`PeersConfig::Tls`]) or, if a service mesh terminates TLS, by signing each request with a
@@ -80,12 +80,12 @@ impl Peer {
     /// digit.
     pub fn new(role: PeerRole, name: impl Into<String>) -> Result<Self, PeerNameError> {
         let name = name.into();
-        let is_good = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        let begins_well = name
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        let has_valid_start = name
             .bytes()
             .next()
             .is_some_and(|it| it.is_ascii_alphanumeric());
-        if begins_well && name.len() <= MAX_NAME_LEN && name.bytes().all(is_good) {
+        if has_valid_start && name.len() <= MAX_NAME_LEN && name.bytes().all(is_allowed) {
             Ok(Self { role, name })
         } else {
             Err(PeerNameError)

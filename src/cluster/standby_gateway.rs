@@ -1,9 +1,9 @@
 //! The gateway of a process that has found no database leader since it started.
 //!
 //! Joining the cluster needs writes. This gateway instead takes the cluster's settings, keys and
-//! nodes from the region's standby, and serves the reads whose read mode allows a standby. Its
-//! metadata handle rejects everything else. The ordinary gateway replaces it once there is a
-//! leader.
+//! nodes from the region's PostgreSQL standby, and serves the reads whose read mode allows a
+//! standby. Its metadata handle rejects everything else. The ordinary gateway replaces it once
+//! there is a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,17 +20,15 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::SavedCertificate;
-use super::forgotten::admitted_region;
-use super::gateway::Served;
-use super::joined::facts_of;
+use super::forgotten::checked_region;
+use super::gateway::GatewayServer;
 use super::nodes::Nodes;
 use super::server::Listeners;
 use super::waiting::Waiting;
 use crate::config::Destination;
-use crate::roles::Cluster;
-use crate::roles::gateway::Gateway;
 use crate::roles::worker::this_process;
-use crate::start::first_start::Fixed;
+use crate::roles::{Cluster, Drives, RoleParts, Roles};
+use crate::start::first_start::FixedSettings;
 use crate::start::{Settings, root_key};
 
 /// A gateway that serves local reads from the standby.
@@ -39,8 +37,7 @@ pub(super) struct StandbyGateway {
     cluster: Cluster,
     facts: AdminFacts,
     nodes: Nodes,
-    master_keys: Arc<MasterKeys>,
-    gateway: Gateway,
+    roles: Roles,
 }
 
 /// The conditions under which the standby gateway may serve.
@@ -49,6 +46,7 @@ pub(super) struct Checks<'a> {
     own_drives: Option<&'a [DriveId]>,
     /// A handle whose queries fail once the standby has restarted.
     standby: Metadata,
+    /// Checks that the drives still belong to the standby's database.
     marker: Marker,
 }
 
@@ -68,7 +66,7 @@ impl StandbyGateway {
         );
         let view = metadata.local_view(ReadMode::Local, None).await;
         let standby = view.context(NO_STANDBY)?.metadata;
-        let fixed = Fixed::of(&standby).await?;
+        let fixed = FixedSettings::load(&standby).await?;
         let fixed = fixed.context("the standby has no cluster")?;
         let (peers, clock) = (joining.peers(), &joining.clock);
         metadata.use_root_key(root_key::row(&joining.root, clock.now_ms()));
@@ -92,29 +90,31 @@ impl StandbyGateway {
             region: metadata.region().clone(),
             layout: fixed.layout,
             metadata: metadata.clone(),
+            master_keys,
+            root_access_key: joining.root.access_key.clone(),
             clock: Arc::clone(clock),
             reads: None,
             https: waiting.listeners.https.clone().with_peers(peers),
             requests: RequestHealth::new(this_process(), settings.alerts.delay()),
         };
-        let gateway = Gateway::start(
-            &cluster,
-            Some(&checks.standby),
-            Arc::new(nodes.store.spooling_in(cluster.region.clone())),
-            master_keys.keyring(),
+        let roles = Roles::start(RoleParts {
+            cluster: &cluster,
             settings,
-            Watched::RecentlySet,
-        );
+            drives: Drives::Remote(&nodes.store),
+            standby: Some(&checks.standby),
+            providers: Watched::RecentlySet,
+            worker: None,
+        })
+        .await?;
         let started = Self {
-            gateway: gateway.await?,
+            roles,
             settings: Settings {
                 stop_timeout: HANDOVER_DEADLINE,
                 ..settings.clone()
             },
-            facts: facts_of(&cluster, settings, joining.root.clone()),
+            facts: cluster.facts(settings),
             cluster,
             nodes,
-            master_keys,
         };
         Ok((started, checks))
     }
@@ -130,19 +130,17 @@ impl StandbyGateway {
         listeners.https = self.cluster.https.clone();
         let tls = listeners.https.tls();
         let _renewing = tls.map(|it| AbortOnDropHandle::new(tokio::spawn(it.watch())));
-        let served = Served {
+        let server = GatewayServer {
             settings: &self.settings,
             cluster: &self.cluster,
             id: None,
             facts: &self.facts,
             nodes: &self.nodes,
-            master_keys: &self.master_keys,
-            gateway: &self.gateway,
+            gateway: &self.roles.gateway,
             worker: None,
         };
-        served.serve(s3, listeners, &end).await;
-        self.gateway.drain().await;
-        self.gateway.stop().await;
+        server.serve(s3, listeners, &end).await;
+        self.roles.stop().await;
         self.nodes.stop().await;
     }
 }
@@ -158,10 +156,10 @@ impl Checks<'_> {
     }
 
     async fn run(&self) -> anyhow::Result<()> {
-        let fixed = Fixed::of(&self.standby).await?;
+        let fixed = FixedSettings::load(&self.standby).await?;
         let fixed = fixed.context("the standby has no cluster")?;
-        let asked = &self.settings.asked;
-        let region = admitted_region(&self.standby, &fixed, asked, self.own_drives).await?;
+        let requested = &self.settings.requested;
+        let region = checked_region(&self.standby, &fixed, requested, self.own_drives).await?;
         ensure!(
             region == *self.standby.region(),
             "set cluster.region to {region}"

@@ -1,9 +1,9 @@
 //! The metadata commits that `serve` makes when it starts an existing store.
 //!
-//! Nothing is committed before the journal runs. After a crash, a missing drive may have a commit
-//! that the database lacks, and another commit in its place would fork the history. With too few
-//! drives, the journal rejects commits. The server then starts read-only, and commits these changes
-//! as soon as it can.
+//! With SQLite, each commit is first written to a *journal* on several drives. Nothing is committed
+//! before that journal runs. After a crash, a missing drive may have a commit that the database
+//! lacks, and another commit in its place would fork the history. With too few drives, the journal
+//! rejects commits. The server then starts read-only, and commits these changes as soon as it can.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::start::drives::open;
 const POLL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(5);
 
-pub(super) struct Changes {
+pub(super) struct StartupChanges {
     pub(super) metadata: Metadata,
     pub(super) store: Arc<LocalStore>,
     pub(super) drives: DriveChanges,
@@ -34,7 +34,7 @@ pub(super) struct Changes {
     pub(super) root: AccessKey,
 }
 
-impl Changes {
+impl StartupChanges {
     /// Commits the changes now, or returns a task that commits them once the store is writable.
     pub(super) async fn apply(self) -> anyhow::Result<Option<AbortOnDropHandle<()>>> {
         if !self.is_read_only() {

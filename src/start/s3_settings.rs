@@ -8,7 +8,7 @@ use holdfast_net::HttpUrl;
 use holdfast_s3::sigv4::Version2;
 
 use crate::cli::S3Args;
-use crate::config::{GatewayConfig, check_distinct, check_domain, given, public_url};
+use crate::config::{GatewayConfig, check_distinct, check_domain, path_if_set, public_url};
 
 /// The resolved S3 settings. Flags and environment override the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,8 +33,8 @@ pub(crate) struct S3Settings {
     pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
     pub(crate) new_bucket_ownership: ObjectOwnership,
-    /// The settings to use while the cluster file enables `minio_compat`. `None` if this process
-    /// sets it explicitly.
+    /// The settings to use while the cluster-wide setting, which `holdfast admin apply` stores,
+    /// enables `minio_compat`. `None` if this process sets it explicitly.
     pub(crate) with_shared_compat: Option<Box<S3Settings>>,
 }
 
@@ -74,7 +74,7 @@ impl S3Settings {
                 .unwrap_or(minio_compat),
             cors_origins: Vec::new(),
             encrypts_all: false,
-            oidc_secrets: given(&file.oidc_secrets),
+            oidc_secrets: path_if_set(&file.oidc_secrets),
             new_bucket_ownership: if args.new_bucket_acls.unwrap_or(file.new_bucket_acls) {
                 ObjectOwnership::ObjectWriter
             } else {

@@ -1,6 +1,9 @@
 //! Memory for blocks, from a pool that the process shares.
 //!
 //! A pooled buffer needs no zeroing and no page faults, and begins on a page boundary, as direct I/O requires.
+//!
+//! Blocks of the default length use fixed *slots* in an arena of huge pages. Each slot can cache
+//! the CRC of its content, because a block is checksummed both for its object and for its drive.
 
 mod huge;
 
@@ -171,12 +174,12 @@ impl Pool {
     }
 
     fn take(&mut self, size: usize) -> Option<Memory> {
-        let place = self
+        let index = self
             .idle
             .iter()
             .rposition(|memory| memory.pooled_size() == size)?;
         self.bytes -= size;
-        self.idle.remove(place)
+        self.idle.remove(index)
     }
 
     /// Adds a buffer to the pool, and returns the evicted buffers.

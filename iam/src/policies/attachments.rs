@@ -1,4 +1,5 @@
-//! Attachments of managed and built-in policies to users, groups and roles.
+//! The IAM calls that attach managed and built-in policies. A *holder* is the user, group or role
+//! that a policy is attached to.
 
 use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamRole, IamUser};
@@ -137,7 +138,7 @@ impl Session {
             .policy_holders::<IamUser>(self.account, arn, after("user:"), limit)
             .await?;
         holders.extend(users.into_iter().map(PolicyHolder::User));
-        let mut found = page.cut(holders, PolicyHolder::sort_key)?;
+        let mut found = page.build_page(holders, PolicyHolder::sort_key)?;
         found
             .items
             .retain(|holder| holder.path().starts_with(page.prefix()));

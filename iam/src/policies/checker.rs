@@ -1,4 +1,6 @@
-//! Runs the policy checker with the facts of this store: its region, its providers and its principals.
+//! Runs the policy checker, which warns about parts of a policy that can never match. This module
+//! loads the facts that it needs about the store: the region, the OpenID Connect providers and the
+//! principals that exist.
 
 use holdfast_identity::{
     AccessPolicy, AccountId, Identity, PolicyKind, PolicyWarning, StoreFacts, UnknownConditions,
@@ -55,8 +57,8 @@ impl PolicyChecker<'_> {
                 .await?
                 .into_iter()
                 .map(|it| it.name);
-            let of_aws = AWS_CLASSES.into_iter().chain(["STANDARD"]);
-            facts.storage_classes = Some(of_aws.map(str::to_owned).chain(own).collect());
+            let aws_classes = AWS_CLASSES.into_iter().chain(["STANDARD"]);
+            facts.storage_classes = Some(aws_classes.map(str::to_owned).chain(own).collect());
         }
         for named in policy.named_principals() {
             if let Some(account) = arn::account_of(&named).filter(|_| self.may_reveal(&named)) {

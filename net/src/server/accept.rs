@@ -22,7 +22,9 @@ use super::dates::Dates;
 use super::freezes;
 use super::limits::counts::{Connections, Requests};
 use super::limits::reserve::Reserve;
-use super::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_UNPLACED, OPEN_AND_CLOSING};
+use super::limits::{
+    ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_REFUSED_CONNECTIONS, SOCKETS_PER_SLOT,
+};
 use super::service::HttpService;
 use super::transport::Transport;
 
@@ -65,14 +67,14 @@ pub async fn serve<S: HttpService>(
     let stop_deadline = limits.stop_deadline;
     // This limits sockets, not connection slots: evicted and refused connections still have a
     // socket.
-    let sockets = limits.max_connections * OPEN_AND_CLOSING + MAX_UNPLACED;
+    let sockets = limits.max_connections * SOCKETS_PER_SLOT + MAX_REFUSED_CONNECTIONS;
     let sockets = Arc::new(Semaphore::new(sockets));
     let shared = Arc::new(Shared {
         connections: Connections::new(limits.max_connections),
         requests: Requests::new(limits.max_requests),
         writes: Requests::new(limits.max_writes),
         reserve: Reserve::new(&limits),
-        unplaced: Arc::new(Semaphore::new(MAX_UNPLACED)),
+        refusal_permits: Arc::new(Semaphore::new(MAX_REFUSED_CONNECTIONS)),
         kept_buffers: Arc::new(Semaphore::new(limits.max_kept_buffers)),
         streams: Arc::new(Semaphore::new(limits.max_streams())),
         dates: Dates::new(),
@@ -86,7 +88,7 @@ pub async fn serve<S: HttpService>(
     let connections = TaskTracker::new();
     let start = |(stream, mut peer): (TcpStream, SocketAddr), socket: OwnedSemaphorePermit| {
         peer.set_ip(peer.ip().to_canonical());
-        // Tasks start in any order, so the connection's time begins here.
+        // Take the connection's start time here, because tasks start in any order.
         let (shared, activity) = (Arc::clone(&shared), Arc::new(Activity::new()));
         connections.spawn(async move {
             connection::run(stream, peer, shared, activity).await;
@@ -173,7 +175,8 @@ async fn accept(listeners: &[TcpListener]) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// Asks the kernel, because tokio may not have noticed the connection yet.
+/// Accepts a connection that is already queued. This calls the kernel directly, because tokio may
+/// not have noticed the connection yet.
 fn accept_queued(listener: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
     let (socket, peer) = SockRef::from(listener).accept().ok()?;
     socket.set_nonblocking(true).ok()?;

@@ -1,4 +1,8 @@
-//! Writes the folder of each machine. Below it, a file has the path that `install.sh` gives it on the machine.
+//! Writes the folder of each machine for `cluster init`: its configuration, certificates and
+//! install scripts.
+//!
+//! Below that folder, a file has the path that `install.sh` gives it on the machine. The *cluster
+//! file* lists the nodes, regions and policies for `holdfast admin apply`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +19,7 @@ use super::machine::Machine;
 use super::plan::Plan;
 use super::plan_copy::{self, PlanCopy};
 use super::secrets::Secrets;
-use crate::admin::certs::folder::{PRIVATE, has_content, make_folder, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, has_content, write_changed};
 
 const INSTALL: &str = "install.sh";
 const CLUSTER_FILE: &str = "etc/holdfast/cluster.toml";
@@ -39,7 +43,7 @@ impl Files {
             is_changed |= ![CLUSTER_FILE, MEMBERSHIP, plan_copy::ON_MACHINE]
                 .contains(&path.as_str())
                 && !has_content(&file, text)?;
-            make_folder(file.parent().unwrap_or(folder))?;
+            create_private_folder(file.parent().unwrap_or(folder))?;
             write_changed(&file, text, if path == INSTALL { 0o700 } else { PRIVATE })?;
         }
         Ok(is_changed)
@@ -281,12 +285,11 @@ fn install_variables(plan: &Plan, machine: &Machine, secrets: &Secrets) -> anyho
 
 fn client_variables(out: &Path, plan: &Plan, secrets: &Secrets) -> String {
     let endpoint = edge::endpoint(plan);
+    let access_key = secrets.variable("HOLDFAST_ACCESS_KEY");
+    let secret_key = secrets.variable("HOLDFAST_SECRET_KEY");
     let variables = [
-        ("AWS_ACCESS_KEY_ID", secrets.variable("HOLDFAST_ACCESS_KEY")),
-        (
-            "AWS_SECRET_ACCESS_KEY",
-            secrets.variable("HOLDFAST_SECRET_KEY"),
-        ),
+        ("AWS_ACCESS_KEY_ID", access_key.as_str()),
+        ("AWS_SECRET_ACCESS_KEY", secret_key.as_str()),
         ("AWS_DEFAULT_REGION", plan.region.as_str()),
         ("AWS_ENDPOINT_URL", endpoint.as_str()),
     ];

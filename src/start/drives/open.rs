@@ -1,4 +1,7 @@
 //! Opens the drives of `serve`, and starts the metadata's journal on them.
+//!
+//! With SQLite, the *journal* is a log of all commits on the drives, from which a lost database is
+//! rebuilt. With PostgreSQL, any such journal from before is marked as ended.
 
 use std::sync::Arc;
 
@@ -7,13 +10,13 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::folders::FoundDrive;
 use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
 
-use crate::start::first_start::Fixed;
+use crate::start::first_start::FixedSettings;
 use crate::start::journal;
 
 /// Opens the drives. With an embedded database, also starts its journal on them.
 pub(crate) async fn open(
     metadata: &Metadata,
-    fixed: &Fixed,
+    fixed: &FixedSettings,
     drives: &[FoundDrive],
     config: &StoreConfig,
 ) -> anyhow::Result<Arc<LocalStore>> {
@@ -35,7 +38,7 @@ pub(crate) async fn open(
     read_classes(metadata, &store).await?;
     store.count_time();
     if metadata.is_embedded() {
-        journal::keep(metadata, &store, fixed.cluster).await?;
+        journal::start(metadata, &store, fixed.cluster).await?;
     } else {
         journal::end(metadata, &store, fixed.cluster).await?;
     }

@@ -1,4 +1,7 @@
 //! Combines a body's input, decoder and digests into one stream.
+//!
+//! Bytes are yielded before their signature and checksums are verified. The last piece is withheld
+//! until they are, so a consumer never receives a complete body that is invalid.
 
 use std::pin::Pin;
 
@@ -127,11 +130,11 @@ struct BodyReader {
     held: Option<Bytes>,
     slot: DigestSlot,
     /// `None` once the end has been verified.
-    work: Option<Work>,
+    work: Option<Verification>,
 }
 
 /// The state that the final verification consumes.
-struct Work {
+struct Verification {
     decoder: Decoder,
     blocks: Blocks,
     hasher: BodyHasher,
@@ -168,7 +171,7 @@ impl BodyReader {
             }
         };
         let hasher = BodyHasher::new(claims, payload.mode);
-        let work = Some(Work {
+        let work = Some(Verification {
             decoder,
             blocks: Blocks::new(len),
             hasher,
@@ -227,7 +230,7 @@ impl BodyReader {
     }
 
     async fn finish(&mut self) -> Result<(), S3Error> {
-        if let Some(Work {
+        if let Some(Verification {
             decoder,
             hasher,
             trailer,

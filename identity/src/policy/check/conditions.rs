@@ -1,5 +1,6 @@
-//! Finds conditions and variables whose key or value occurs in no request that their statement
-//! applies to.
+//! The part of the policy checker that warns about conditions and variables whose key or value
+//! occurs in no request that their statement applies to. Such a Deny protects nothing, and such an
+//! Allow grants nothing.
 
 use ipnet::IpNet;
 
@@ -57,7 +58,7 @@ impl Checker<'_> {
             return key.or_else(|| Key::find("jwt:CLAIM"));
         }
         let mut impact = self.unmatched(holds_if_absent);
-        let cause = if key.is_some() || names::is_of_other_service(text) {
+        let cause = if key.is_some() || names::belongs_to_aws_only_service(text) {
             let result = if holds_if_absent { "always" } else { "never" };
             format!(
                 "no request to Holdfast has `{text}`, so this {result} matches; use another key"

@@ -1,4 +1,8 @@
-//! The names of actions and condition keys in Holdfast and on AWS.
+//! The names of actions and condition keys in Holdfast and on AWS, read from embedded lists. The
+//! policy checker uses them to find unknown names and to suggest the nearest spelling.
+//!
+//! *Used* actions are those that some request to Holdfast needs. *Unused* actions exist only on
+//! AWS.
 
 use std::sync::LazyLock;
 
@@ -48,7 +52,7 @@ impl Key {
 }
 
 /// Whether an action or key belongs to a service that only AWS has.
-pub(super) fn is_of_other_service(name: &str) -> bool {
+pub(super) fn belongs_to_aws_only_service(name: &str) -> bool {
     let service = name.split(':').next().unwrap_or_default();
     OTHER_SERVICES
         .iter()

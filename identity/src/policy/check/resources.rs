@@ -1,5 +1,8 @@
-//! Finds resource patterns that match no possible ARN, and actions that apply to none of their
-//! statement's resources.
+//! The part of the policy checker that warns about resource patterns that match no possible ARN,
+//! and about actions that apply to none of their statement's resources.
+//!
+//! A *form* is a kind of resource, such as a bucket, an object or a KMS key. It is represented by
+//! the example ARN that a warning suggests.
 
 use super::{Checker, Impact, matched, names};
 use crate::arn;
@@ -37,10 +40,11 @@ impl Checker<'_> {
             self.check_variables(element, resource, resources.is_negated);
             if let Some(reason) = self.mistake_in(resource) {
                 let text = resource.text();
-                let impact = match names::is_of_other_service(text.trim_start_matches("arn:aws:")) {
-                    true => Impact::Harmless,
-                    false => self.unmatched(resources.is_negated),
-                };
+                let impact =
+                    match names::belongs_to_aws_only_service(text.trim_start_matches("arn:aws:")) {
+                        true => Impact::Harmless,
+                        false => self.unmatched(resources.is_negated),
+                    };
                 self.warn(element, impact, &format!("`{text}` {reason}"));
             } else if let Some(owner) = owner(resource) {
                 self.check_exists(element, &owner, resources.is_negated);
@@ -50,10 +54,11 @@ impl Checker<'_> {
             && !resources.is_negated
             && !self.statement.actions.is_negated
         {
-            self.check_fit();
+            self.check_actions_fit_resources();
         }
     }
 
+    /// Returns why the pattern can't match the intended resources, with a correction.
     fn mistake_in(&self, resource: &Pattern) -> Option<String> {
         let text = resource.text();
         if text.ends_with(char::is_whitespace) {
@@ -102,7 +107,8 @@ impl Checker<'_> {
         }
     }
 
-    fn check_fit(&mut self) {
+    /// Warns about each action whose form of resource the statement does not list.
+    fn check_actions_fit_resources(&mut self) {
         let mut forms: Vec<_> = self
             .statement
             .resources

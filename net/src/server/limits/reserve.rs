@@ -1,4 +1,5 @@
-//! A few requests beyond the listener's limits, for callers that have little in progress.
+//! The *reserve*: a few requests beyond the listener's limits, for callers (access keys) that have
+//! few requests in progress.
 //!
 //! The limits count by address, because a request's key is known only after its authentication. So
 //! one busy key could shut out the other keys at its address, and from several addresses all keys
@@ -54,14 +55,17 @@ struct State {
 }
 
 impl Admission {
-    /// Counts the request for its caller. All requests of one caller pass clones of one `counter`.
+    /// Counts the request for its caller. All requests of one caller pass clones of one `counter`,
+    /// whose reference count is thus the number of that caller's requests in progress.
     ///
     /// # Errors
     /// The limit that the request exceeds, if its caller has more than a few requests in progress.
     pub fn claim(&self, counter: Arc<()>) -> Result<(), AbortReason> {
         let counter = self.0.caller.get_or_init(|| counter);
         match &self.0.beyond_limit {
-            Some((reason, most, _)) if Arc::strong_count(counter) > *most => Err(*reason),
+            Some((reason, max_per_caller, _)) if Arc::strong_count(counter) > *max_per_caller => {
+                Err(*reason)
+            }
             _ => Ok(()),
         }
     }

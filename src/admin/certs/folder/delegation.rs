@@ -1,4 +1,7 @@
 //! The keys that sign inside a cluster in place of the root: renewers and the intermediate authority.
+//!
+//! A *renewer* lets a worker renew the certificates of other processes, so that the root's key can
+//! stay offline. The intermediate authority issues the certificates of the Helm chart.
 
 use std::path::PathBuf;
 
@@ -6,8 +9,8 @@ use anyhow::bail;
 use holdfast_net::peers::{Authority, PeerCertificate};
 
 use super::{
-    AUTHORITY, CertsFolder, Holder, PRIVATE, PUBLIC, REVOKED, TRUSTED, make_folder, read, write,
-    write_changed,
+    AUTHORITY, CertsFolder, Holder, PRIVATE, PUBLIC, REVOKED, TRUSTED, create_private_folder, read,
+    write, write_changed,
 };
 
 impl CertsFolder {
@@ -19,19 +22,19 @@ impl CertsFolder {
                 self.0.display()
             );
         }
-        make_folder(&self.at(INTERMEDIATE))?;
+        create_private_folder(&self.path_of(INTERMEDIATE))?;
         self.update_intermediate()?;
-        Ok(self.at(INTERMEDIATE))
+        Ok(self.path_of(INTERMEDIATE))
     }
 
     pub(crate) fn intermediate(&self) -> anyhow::Result<Option<PeerCertificate>> {
-        let authority = Self(self.at(INTERMEDIATE)).authority()?;
+        let authority = Self(self.path_of(INTERMEDIATE)).authority()?;
         Ok(authority.map(|it| it.certificate().clone()))
     }
 
     /// Replaces an intermediate that is revoked or from an earlier root.
     pub(super) fn update_intermediate(&self) -> anyhow::Result<()> {
-        let folder = self.at(INTERMEDIATE);
+        let folder = self.path_of(INTERMEDIATE);
         let Some(root) = self.authority()?.filter(|_| folder.is_dir()) else {
             return Ok(());
         };
