@@ -26,7 +26,7 @@ use holdfast_admin_api::status::{
 };
 use holdfast_metadata::model::{Accuracy, Totals};
 use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
-use holdfast_metadata::regions::MOST_LOST_COUNTED;
+use holdfast_metadata::regions::MAX_LOST_COUNTED;
 use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
 use holdfast_workers::Risk;
@@ -200,7 +200,7 @@ fn inexact(
         ("garbage", inexactness(totals.garbage_accuracy)),
         (
             "lost_versions",
-            (lost_versions >= MOST_LOST_COUNTED).then_some(Inexact::AtLeast),
+            (lost_versions >= MAX_LOST_COUNTED).then_some(Inexact::AtLeast),
         ),
         (
             "replication_backlog",

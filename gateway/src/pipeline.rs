@@ -407,7 +407,7 @@ impl Pipeline {
         if matches!(head.method, Method::GET | Method::HEAD) {
             cors::vary(response.headers_mut());
         }
-        let Some((method, origin)) = cors::asked_by(&head.method, &head.headers) else {
+        let Some((method, origin)) = cors::cross_origin_request(&head.method, &head.headers) else {
             return;
         };
         let target = Target::of(head, addressing);

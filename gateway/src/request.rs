@@ -101,13 +101,15 @@ impl Request {
 
     /// Whether the request is signed with a limited key from `holdfast admin key create`.
     pub(crate) fn is_released_limited_key(&self) -> bool {
-        self.identity().and_then(Identity::released_limit).is_some()
+        self.identity()
+            .and_then(Identity::legacy_key_policy)
+            .is_some()
     }
 
     /// Whether the access key may see a bucket of its account. Only a limited key from
     /// `holdfast admin key create` has buckets hidden from it.
     pub(crate) fn is_within_key_limit(&self, bucket: &str) -> bool {
-        let limit = self.identity().and_then(Identity::released_limit);
+        let limit = self.identity().and_then(Identity::legacy_key_policy);
         limit
             .is_none_or(|it| it.allows(action_of(OperationKind::ListObjects), &arn::bucket(bucket)))
     }

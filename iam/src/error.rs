@@ -3,7 +3,7 @@
 use holdfast_metadata::MetadataError;
 use http::StatusCode;
 
-use crate::keys::pair::KeyRuleBroken;
+use crate::keys::pair::InvalidKey;
 use crate::oidc::OidcError;
 
 /// Why an IAM call failed. The message goes to the client and never contains a secret.
@@ -113,8 +113,8 @@ impl IamError {
     }
 }
 
-impl From<KeyRuleBroken> for IamError {
-    fn from(rule: KeyRuleBroken) -> Self {
+impl From<InvalidKey> for IamError {
+    fn from(rule: InvalidKey) -> Self {
         Self::Validation(rule.to_string())
     }
 }

@@ -36,7 +36,7 @@ use holdfast_types::{Clock, Region};
 
 pub use self::error::{IamError, Result};
 pub use self::holders::Holder;
-pub use self::keys::pair::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION, check_description};
+pub use self::keys::pair::{InvalidKey, KeyPair, ROOT_KEY_DESCRIPTION, check_description};
 pub use self::keys::{KeyBounds, KeyInfo, KeyStatus, NewKey};
 pub use self::names::Entity;
 pub use self::page::{Page, PageRequest};

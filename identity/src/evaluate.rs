@@ -186,7 +186,7 @@ impl<'a> Evaluation<'a> {
         let Some(identity) = self.identity() else {
             return (self.bucket.is_none() || is_for_owner).then_some(Reason::Unsigned);
         };
-        if let Some(limit) = identity.released_limit() {
+        if let Some(limit) = identity.legacy_key_policy() {
             if !limit.allows(action, resource) {
                 return Some(Reason::OutsideReleasedLimit(limit));
             }

@@ -27,15 +27,15 @@ pub enum KeyLimit {
 
 impl KeyLimit {
     /// Reads the policy that `holdfast admin key create` stored. An unreadable policy allows nothing.
-    pub fn of_root_key(stored: &str) -> Self {
+    pub fn from_root_key_policy(stored: &str) -> Self {
         match serde_json::from_str(stored) {
             Ok(policy) => Self::Released(Arc::new(policy)),
-            Err(_) => Self::of_iam_policy(stored),
+            Err(_) => Self::from_iam_policy(stored),
         }
     }
 
     /// Parses a key's policy that was set through IAM. An unreadable policy allows nothing.
-    pub fn of_iam_policy(stored: &str) -> Self {
+    pub fn from_iam_policy(stored: &str) -> Self {
         let policy = AccessPolicy::parse_stored(stored, PolicyKind::Identity);
         Self::Policy(Arc::new(policy))
     }

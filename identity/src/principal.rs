@@ -117,7 +117,7 @@ impl Identity {
     /// Returns the limit of a key made by `holdfast admin key create`. Such a key must not widen
     /// access to a bucket, so callers must deny it new grants, ownership changes and a weaker
     /// public access block.
-    pub fn released_limit(&self) -> Option<&KeyPolicy> {
+    pub fn legacy_key_policy(&self) -> Option<&KeyPolicy> {
         match &self.key_limit {
             Some(KeyLimit::Released(policy)) => Some(policy),
             _ => None,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
-use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{ProcessHeartbeat, ProcessRole};
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
@@ -47,7 +47,7 @@ pub async fn pause_notice(
 
 /// The region of each running worker process.
 pub fn regions_with_workers<'a>(
-    processes: &'a [SeenProcess],
+    processes: &'a [ProcessHeartbeat],
     first: &'a Region,
 ) -> impl Iterator<Item = &'a Region> {
     processes

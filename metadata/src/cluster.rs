@@ -252,14 +252,14 @@ impl ClusterProcess {
 
 /// A process and the age of its last heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SeenProcess {
+pub struct ProcessHeartbeat {
     /// The process.
     pub process: ClusterProcess,
     /// The age of the last heartbeat, by the database's clock.
     pub seen_ms_ago: u64,
 }
 
-impl SeenProcess {
+impl ProcessHeartbeat {
     /// Whether the process may still be serving requests. A crashed process's row stays for a day,
     /// but a paused process may resume.
     pub const fn may_serve(&self) -> bool {

@@ -30,7 +30,7 @@ pub use object_lock::{
     BucketLock, Bypass, DefaultRetention, LockState, RemovedLock, Retention, RetentionMode,
     RetentionPeriod, VersionLock,
 };
-pub use quota::{AccountRoom, AccountUsage, OverQuota, Quota};
+pub use quota::{AccountUsage, OverQuota, Quota, RemainingQuota};
 pub use rate_limit::{NamedRateLimit, RateLimit, RateLimited};
 pub use seal::{Encryption, KmsEncryption, MasterKeyUse, Rewrapped, Seal, WrappedRow};
 use serde::{Deserialize, Serialize};
@@ -92,7 +92,7 @@ pub struct Bucket {
     /// Whether the bucket has history, an import or links, or is a fork.
     pub mode: crate::buckets::mode::BucketMode,
     /// The remaining quota of its account. Set only inside the commands that write to the bucket.
-    pub account_room: AccountRoom,
+    pub account_room: RemainingQuota,
 }
 
 impl Bucket {
@@ -163,9 +163,9 @@ impl AccessKey {
     pub fn limit(&self) -> Option<KeyLimit> {
         let text = self.policy.as_deref()?;
         Some(if self.has_iam_limit || self.user.is_some() {
-            KeyLimit::of_iam_policy(text)
+            KeyLimit::from_iam_policy(text)
         } else {
-            KeyLimit::of_root_key(text)
+            KeyLimit::from_root_key_policy(text)
         })
     }
 
@@ -313,7 +313,7 @@ pub struct LocatedSlice {
 
 /// The result of the lookup with which a read begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct LookupResult {
     /// The bucket.
     pub bucket: Bucket,
     /// The selected version, which may be a delete marker.
@@ -331,7 +331,7 @@ pub struct Found {
     pub durable_in: Vec<Region>,
 }
 
-/// How much information a [`Found`] includes.
+/// How much information a [`LookupResult`] includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
     /// Only the information that every read needs.
@@ -542,7 +542,7 @@ pub struct Reclaimed {
 }
 
 /// How many entries of a queue are counted for a report.
-pub const MOST_COUNTED: u64 = 100_000;
+pub const MAX_COUNTED_ROWS: u64 = 100_000;
 
 /// How a reported number relates to the true one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -29,16 +29,16 @@ use crate::model::DebtKind;
 
 /// A live blob with its debts (pending repairs).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwedBlob {
+pub struct BlobWithDebts {
     /// The blob and its placement.
     pub blob: BlobLocation,
     /// Its debts, ordered by fragment index.
-    pub owed: Vec<OwedFragment>,
+    pub owed: Vec<FragmentDebt>,
 }
 
 /// A fragment that needs repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OwedFragment {
+pub struct FragmentDebt {
     /// The fragment's index.
     pub index: FragmentIndex,
     /// The intended drive. If the placement names no drive, the fragment may still be on this one.
@@ -153,7 +153,7 @@ pub struct OldCopies {
 
 /// Whether a stray may be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StrayVerdict {
+pub enum StrayDecision {
     /// The stray will never join a placement. The caller deletes it and then reports the deletion.
     Doomed,
     /// The placement refers to the fragment on this drive, so it is no longer a stray.

@@ -162,9 +162,9 @@ async fn restore_into(
         true => Some(DataFolder::lock(root)?),
         false => None,
     };
-    let (mut shelves, mut cluster) = (Vec::new(), None);
+    let (mut file_stores, mut cluster) = (Vec::new(), None);
     if let Some(data) = &data {
-        shelves = read_only_file_stores(data, FileStoreFolder::Metadata).await?;
+        file_stores = read_only_file_stores(data, FileStoreFolder::Metadata).await?;
         cluster = cluster_of(data)?;
     }
     let plan = access::plan(&args, &content, data.as_ref(), as_json).await?;
@@ -186,7 +186,7 @@ async fn restore_into(
         content,
         into,
         cluster,
-        shelves,
+        file_stores,
         now_ms: SystemClock.now_ms(),
         revocations: plan.revocations,
     })

@@ -50,8 +50,8 @@ impl Drives {
         let unreadable = || format!("can't read {}", drives.display());
         if drives.try_exists().with_context(unreadable)? {
             let data = DataFolder::lock(root)?;
-            let shelves = read_only_file_stores(&data, FileStoreFolder::Backups).await?;
-            if !shelves.is_empty() {
+            let file_stores = read_only_file_stores(&data, FileStoreFolder::Backups).await?;
+            if !file_stores.is_empty() {
                 return Ok(Self::Local(data));
             }
         }
@@ -67,21 +67,21 @@ impl Drives {
 
     /// Reads the backup manifests from the drives.
     pub(super) async fn manifests(&self) -> anyhow::Result<Manifests> {
-        let shelves = match self {
+        let file_stores = match self {
             Self::Local(data) => read_only_file_stores(data, FileStoreFolder::Backups).await?,
             Self::OnNodes(nodes) => nodes.store.slips(),
         };
-        Ok(tokio::task::spawn_blocking(move || Manifests::read(&shelves)).await?)
+        Ok(tokio::task::spawn_blocking(move || Manifests::read(&file_stores)).await?)
     }
 
     /// Returns the drives' files of the PostgreSQL journal, and a survey of them.
     async fn journal(&self) -> anyhow::Result<(Arc<dyn JournalStore>, Survey)> {
         let (drives, files): (_, Arc<dyn JournalStore>) = match self {
             Self::Local(data) => {
-                let shelves = read_only_file_stores(data, FileStoreFolder::Journal).await?;
+                let file_stores = read_only_file_stores(data, FileStoreFolder::Journal).await?;
                 (
-                    shelves.iter().map(|it| it.drive()).collect(),
-                    Arc::new(AsyncFileStore::Listed(shelves)),
+                    file_stores.iter().map(|it| it.drive()).collect(),
+                    Arc::new(AsyncFileStore::Listed(file_stores)),
                 )
             }
             Self::OnNodes(Nodes { store, .. }) => (

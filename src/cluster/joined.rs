@@ -204,7 +204,7 @@ impl Joined {
             ..
         } = joining.clone();
         warn_of_servers(&metadata, &config.servers).await?;
-        let database_lock = metadata.serve_together().await?;
+        let database_lock = metadata.serve_shared().await?;
         first_start::default_policy(&metadata, &fixed).await?;
         let master_keys = MasterKeys::in_cluster(data.master_keys(), &metadata, &clock).await?;
         let master_keys = Arc::new(master_keys);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::join_all;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::cluster::{CertificateReport, SeenProcess};
+use holdfast_metadata::cluster::{CertificateReport, ProcessHeartbeat};
 use holdfast_net::peers::{Peer, PeerCertificate, PeerIdentity, PeerRole};
 use holdfast_remote::{Member, RemoteStore};
 use tokio::sync::watch;
@@ -145,7 +145,7 @@ pub(super) fn report(peers: &PeerIdentity) -> Option<CertificateReport> {
     })
 }
 
-pub(super) fn requests(processes: &[SeenProcess]) -> Requests {
+pub(super) fn requests(processes: &[ProcessHeartbeat]) -> Requests {
     let running = processes.iter().filter(|it| it.may_serve());
     let reports = running.filter_map(|it| it.process.storage.certificate.clone());
     reports

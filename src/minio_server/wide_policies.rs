@@ -12,7 +12,7 @@ use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_policy};
 use holdfast_metadata::Metadata;
-use holdfast_metadata::identity::{BucketAccessChange, PolicyPlace};
+use holdfast_metadata::identity::{BucketAccessChange, PolicyLocation};
 use holdfast_minio::Volume;
 use serde_json::Value;
 
@@ -72,7 +72,7 @@ async fn stored(metadata: &Metadata) -> anyhow::Result<Policies> {
     let (mut all, mut after) = (Policies::new(), String::new());
     loop {
         let page = metadata
-            .stored_policies(PolicyPlace::Bucket, &after)
+            .stored_policies(PolicyLocation::Bucket, &after)
             .await?;
         let Some(last) = page.last() else {
             return Ok(all);

@@ -18,10 +18,10 @@ use holdfast_workers::recovery::drill::DrillWorker;
 use holdfast_workers::recovery::journal::{JournalDrives, JournalMaintenance, JournalWriter};
 use holdfast_workers::{
     Census, DrainHandle, Drainer, EventFacts, HistoryCuts, HistoryJobs, Inventory, InventoryReport,
-    Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MetadataMaintenance,
-    MoveWorker, Notifier, ParityReport, ParitySampler, Patience, RebalanceHandle, Rebalancer,
-    ReencodeHandle, Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport, Sampler,
-    SpreadHandle, Spreader, SweepPolicy, Sweeper, WebhookBoard, WorkerConfig, Workers,
+    InventoryTiming, Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks,
+    MetadataMaintenance, MoveWorker, Notifier, ParityReport, ParitySampler, RebalanceHandle,
+    Rebalancer, ReencodeHandle, Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport,
+    Sampler, SpreadHandle, Spreader, SweepPolicy, Sweeper, WebhookBoard, WorkerConfig, Workers,
 };
 use tokio::sync::watch;
 
@@ -276,7 +276,7 @@ fn start_integrity_workers(
         fragments,
         Arc::clone(clock),
         cluster.region.clone(),
-        Patience::from(config),
+        InventoryTiming::from(config),
     );
     let census = census.with_marks(context.marks.clone());
     workers.start(census.again_on(repair.changes()));

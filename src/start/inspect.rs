@@ -71,7 +71,7 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
         metadata = open(fixed.region.clone()).await?;
     }
     // Lock out any server, which would change the store during the inspection.
-    let database_lock = metadata.serve_alone().await?;
+    let database_lock = metadata.serve_exclusively().await?;
     let store = open_store(fixed.cluster, &fixed.region, &drives).await?;
     Ok(StoppedStore {
         data,

@@ -26,10 +26,10 @@ pub(crate) async fn restore(
     data: &DataFolder,
     permission: Permission,
 ) -> anyhow::Result<Recovered> {
-    let shelves = read_only_file_stores(data, FileStoreFolder::Metadata).await?;
+    let file_stores = read_only_file_stores(data, FileStoreFolder::Metadata).await?;
     let recovered = recover(Recovery {
         database: data.database(),
-        shelves,
+        file_stores,
         permission,
     })
     .await?;
@@ -77,7 +77,7 @@ pub(crate) async fn start(
     let config = JournalConfig {
         cluster,
         size: journal_size::required(metadata).await?,
-        shelves: sqlite_journal_stores(store),
+        file_stores: sqlite_journal_stores(store),
         rebase_bytes: JournalConfig::REBASE_BYTES,
         check_every: JournalConfig::CHECK_EVERY,
     };
@@ -96,9 +96,9 @@ pub(crate) async fn end(
     cluster: ClusterId,
 ) -> anyhow::Result<()> {
     let epoch = metadata.epoch().await?;
-    let shelves = store.shelves(FileStoreFolder::Metadata);
+    let file_stores = store.file_stores(FileStoreFolder::Metadata);
     tokio::spawn(async move {
-        for failure in journal::end(shelves, cluster, epoch).await {
+        for failure in journal::end(file_stores, cluster, epoch).await {
             tracing::warn!("a drive still has an old journal of the metadata: {failure}");
         }
     });
@@ -122,7 +122,7 @@ fn sqlite_journal_stores(
     store: &Arc<LocalStore>,
 ) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync> {
     let store = Arc::clone(store);
-    Arc::new(move || store.shelves(FileStoreFolder::Metadata))
+    Arc::new(move || store.file_stores(FileStoreFolder::Metadata))
 }
 
 /// Returns the file stores of all folders below DATA/drives that are drives of this store.

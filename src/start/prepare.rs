@@ -87,7 +87,7 @@ pub(crate) async fn prepare(
     // Lock the database only now, because the lock belongs to the handle, which may just have been
     // replaced. Before this point only the fixed settings were written, and of several concurrent
     // starts the first one sets them.
-    let database_lock = metadata.serve_alone().await?;
+    let database_lock = metadata.serve_exclusively().await?;
     relocation::admit(&metadata, &data).await?;
     let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;
     links::prune(&data, &drives);

@@ -173,7 +173,7 @@ impl Relocation<'_> {
 
     async fn open_postgres(&self) -> anyhow::Result<(Metadata, Option<SoleServer>)> {
         let metadata = open(&Database::Postgres(self.url.clone())).await?;
-        let database_lock = metadata.serve_alone().await?;
+        let database_lock = metadata.serve_exclusively().await?;
         Ok((metadata, database_lock))
     }
 
@@ -224,8 +224,8 @@ impl Relocation<'_> {
     }
 
     async fn transfer(&self, store: &StoppedStore) -> anyhow::Result<Transfer> {
-        let shelves = store.drives.shelves(FileStoreFolder::Metadata);
-        let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&shelves)).await?;
+        let file_stores = store.drives.file_stores(FileStoreFolder::Metadata);
+        let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&file_stores)).await?;
         Ok(Transfer {
             cluster: store.fixed.cluster,
             on_drives,
@@ -313,8 +313,9 @@ impl StoppedStore {
             LocalStore::open(fixed.cluster, described.collect(), StoreConfig::default()).await;
         let drives = Arc::new(drives.context("can't open the drives")?);
         let size = journal_size::required(metadata).await?;
-        let shelves = drives.shelves(FileStoreFolder::Metadata);
-        let journal_quorum = tokio::task::spawn_blocking(move || notices_needed(&size, &shelves));
+        let file_stores = drives.file_stores(FileStoreFolder::Metadata);
+        let journal_quorum =
+            tokio::task::spawn_blocking(move || notices_needed(&size, &file_stores));
         Ok(Self {
             fixed,
             found,
@@ -343,8 +344,8 @@ impl StoppedStore {
     /// Fails if too few drives can record the move, because the outdated journal on the offline
     /// drives would be trusted later.
     fn refuse_too_few(&self) -> anyhow::Result<()> {
-        let shelves = self.drives.shelves(FileStoreFolder::Metadata);
-        let writable = shelves
+        let file_stores = self.drives.file_stores(FileStoreFolder::Metadata);
+        let writable = file_stores
             .iter()
             .filter(|file_store| file_store.is_writable())
             .count();
@@ -363,9 +364,9 @@ impl StoppedStore {
         target: &Metadata,
         on_step: &(dyn Fn(Step) -> anyhow::Result<()> + Sync),
     ) -> anyhow::Result<()> {
-        let shelves = self.drives.shelves(FileStoreFolder::Metadata);
-        let (count, epoch) = (shelves.len(), target.epoch().await?);
-        let failures = drives_journal::end(shelves, self.fixed.cluster, epoch).await;
+        let file_stores = self.drives.file_stores(FileStoreFolder::Metadata);
+        let (count, epoch) = (file_stores.len(), target.epoch().await?);
+        let failures = drives_journal::end(file_stores, self.fixed.cluster, epoch).await;
         if count - failures.len() < self.journal_quorum {
             bail!(
                 "the metadata has moved, but too few drives recorded the move: {}. Repeat the command",

@@ -40,6 +40,6 @@ pub use identity::{
     read_identity,
 };
 pub use marks::LocalMarks;
-pub use scrub::{Finding, NotTaken, Scrub, ScrubProgress, ScrubReport, ScrubStep};
+pub use scrub::{Finding, ReportFailed, Scrub, ScrubProgress, ScrubReport, ScrubStep};
 pub use staged::STAGING;
 pub use store::{AddError, DriveConfig, LocalStore, OpenError, StoreConfig};

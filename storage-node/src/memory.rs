@@ -527,7 +527,7 @@ impl FragmentStore for MemoryStore {
 
     async fn delete(&self, drive: DriveId, id: &FragmentId) -> Result<Deleted, StoreError> {
         self.reach(drive, Call::Delete).await?;
-        self.open(drive, DriveState::is_well, |open| {
+        self.open(drive, DriveState::is_online_or_draining, |open| {
             let found = open.fragments.remove(id).is_some();
             Ok(if found {
                 Deleted::Removed

@@ -39,7 +39,7 @@ pub enum Finding {
 /// A finding could not be recorded. The scrub reports it again later.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("can't record a damaged fragment: {0}")]
-pub struct NotTaken(pub String);
+pub struct ReportFailed(pub String);
 
 /// Records the findings of a scrub.
 #[boxed]
@@ -48,19 +48,19 @@ pub trait ScrubReport: Send + Sync {
     /// concurrently may be reported as missing.
     ///
     /// # Errors
-    /// [`NotTaken`] if the finding must be reported again.
+    /// [`ReportFailed`] if the finding must be reported again.
     async fn bad(
         &self,
         drive: DriveId,
         fragment: &FragmentId,
         finding: Finding,
-    ) -> Result<(), NotTaken>;
+    ) -> Result<(), ReportFailed>;
 
     /// Waits until a drive's findings are recorded durably, if [`ScrubReport::bad`] only queues them.
     ///
     /// # Errors
-    /// [`NotTaken`] if some are still queued.
-    async fn flush(&self, _drive: DriveId) -> Result<(), NotTaken> {
+    /// [`ReportFailed`] if some are still queued.
+    async fn flush(&self, _drive: DriveId) -> Result<(), ReportFailed> {
         Ok(())
     }
 }
@@ -176,9 +176,9 @@ impl Scrub {
     /// Verifies one piece of one fragment. Cancellation loses only the work on that piece.
     ///
     /// # Errors
-    /// [`NotTaken`]. The next step reads the same piece again.
+    /// [`ReportFailed`]. The next step reads the same piece again.
     #[boxed]
-    pub async fn step(&mut self, report: &dyn ScrubReport) -> Result<ScrubStep, NotTaken> {
+    pub async fn step(&mut self, report: &dyn ScrubReport) -> Result<ScrubStep, ReportFailed> {
         let began = Instant::now();
         match self.try_step(report).await {
             Ok(StepResult::Done) => {
@@ -198,7 +198,7 @@ impl Scrub {
                 self.due = now + self.target_duration(bytes).max(rest);
                 Ok(ScrubStep::More)
             }
-            Err(Stop::NotTaken(error)) => Err(error),
+            Err(Stop::ReportFailed(error)) => Err(error),
             Err(Stop::Store(error)) => {
                 if !self.is_away {
                     tracing::debug!(drive = %self.drive.id(), %error, "scrub paused: the drive is unavailable");
@@ -490,7 +490,7 @@ enum StepResult {
 
 enum Stop {
     Store(StoreError),
-    NotTaken(NotTaken),
+    ReportFailed(ReportFailed),
 }
 
 impl From<StoreError> for Stop {
@@ -499,9 +499,9 @@ impl From<StoreError> for Stop {
     }
 }
 
-impl From<NotTaken> for Stop {
-    fn from(error: NotTaken) -> Self {
-        Self::NotTaken(error)
+impl From<ReportFailed> for Stop {
+    fn from(error: ReportFailed) -> Self {
+        Self::ReportFailed(error)
     }
 }
 

@@ -434,7 +434,7 @@ impl LocalStore {
     }
 
     /// Returns the file store for `folder` on each drive.
-    pub fn shelves(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
+    pub fn file_stores(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         let drives = self.all().into_iter();
         drives
             .map(|drive| Arc::new(DriveFileStore::new(drive, folder)) as Arc<dyn FileStore>)

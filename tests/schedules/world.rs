@@ -23,8 +23,8 @@ use holdfast_types::{
 };
 use holdfast_workers::healing::verify::{Depth, Report, Verifier, Watch};
 use holdfast_workers::{
-    DriveScrub, Inventory, LostDrives, Patience, Progress, Repairer, Sampler, Sweeper, WorkError,
-    Worker,
+    DriveScrub, Inventory, InventoryTiming, LostDrives, Progress, Repairer, Sampler, Sweeper,
+    WorkError, Worker,
 };
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -277,7 +277,7 @@ impl Process {
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
         let store = Arc::clone(&self.store) as Arc<dyn FragmentStore>;
         let (metadata, blobs) = (&self.metadata, &self.blobs);
-        let patience = Patience {
+        let patience = InventoryTiming {
             unknown_age_ms: HOUR_MS,
             quarantine_ms: HOUR_MS,
             // Each new worker begins a cycle.

@@ -444,7 +444,7 @@ mod tests {
         });
         let read = async |ends_meanwhile| {
             drop(ends_meanwhile);
-            Ok(vec![holdfast_metadata::cluster::drives::WorkerOrders {
+            Ok(vec![holdfast_metadata::cluster::drives::WorkerSettings {
                 name: "some".to_owned(),
                 pace_percent: None,
                 paused: false,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::stream;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec, Receipt};
-use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease};
+use holdfast_metadata::cluster::lease::{Fence, LeaseResponse, TakeLease};
 use holdfast_metadata::command::{CopyObject, DeleteObject, NewBlob, PutObject, WriteCondition};
 use holdfast_metadata::model::{
     Attributes, Bucket, OpId, Origin, Policy, Seal, Version, VersionSelector,
@@ -51,7 +51,7 @@ impl World {
             kept: None,
             term_ms: HOUR_MS,
         };
-        let LeaseAnswer::Ours { generation, .. } = self.metadata.take_lease(take).await.unwrap()
+        let LeaseResponse::Ours { generation, .. } = self.metadata.take_lease(take).await.unwrap()
         else {
             panic!("no other process has the lease");
         };

@@ -288,7 +288,7 @@ impl RegionState {
         };
         if states().next().is_none() {
             Self::Empty
-        } else if states().all(|state| state.is_well()) {
+        } else if states().all(|state| state.is_online_or_draining()) {
             Self::Online
         } else if states().any(|state| state.readable()) {
             Self::Degraded

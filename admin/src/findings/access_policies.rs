@@ -8,7 +8,7 @@ use std::sync::Arc;
 use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_iam::PolicyChecker;
 use holdfast_identity::{AccessPolicy, Account, Identity, Impact};
-use holdfast_metadata::identity::{Generation, PolicyPlace};
+use holdfast_metadata::identity::{Generation, PolicyLocation};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use tokio::sync::Mutex;
@@ -17,12 +17,12 @@ use super::facts::Facts;
 use super::text::listed;
 use crate::status::sampled::{QUERY_LIMIT, Sampled};
 
-const PLACES: [(PolicyPlace, &str); 5] = [
-    (PolicyPlace::Bucket, "the policy of bucket"),
-    (PolicyPlace::Managed, "IAM policy"),
-    (PolicyPlace::Inline, "inline policy"),
-    (PolicyPlace::Trust, "the trust policy of role"),
-    (PolicyPlace::Key, "the limit of key"),
+const PLACES: [(PolicyLocation, &str); 5] = [
+    (PolicyLocation::Bucket, "the policy of bucket"),
+    (PolicyLocation::Managed, "IAM policy"),
+    (PolicyLocation::Inline, "inline policy"),
+    (PolicyLocation::Trust, "the trust policy of role"),
+    (PolicyLocation::Key, "the limit of key"),
 ];
 
 /// Maximum number of policies per severity that get their own finding. The remaining policies share

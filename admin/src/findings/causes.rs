@@ -309,7 +309,9 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::ProcessCutOff => Kind::Link,
         Code::DriveOffline | Code::DriveConflict => Kind::OfflineDrive,
         Code::DriveReadOnly => Kind::UnwritableDrive,
-        Code::SpaceLow if drives.any(|it| !it.state.is_well()) => Kind::UnwritableDrive,
+        Code::SpaceLow if drives.any(|it| !it.state.is_online_or_draining()) => {
+            Kind::UnwritableDrive
+        }
         Code::DriveDamaged | Code::DriveRolledBack => Kind::DamagedDrive,
         Code::ProcessOffline
         | Code::ClockSkewed

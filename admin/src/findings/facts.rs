@@ -18,7 +18,7 @@ use holdfast_metadata::cluster::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::cluster::queues::OldestTransaction;
 use holdfast_metadata::cluster::{
-    AuditFailure, HttpsReport, ProviderFailure, SeenProcess, SlowDatabase,
+    AuditFailure, HttpsReport, ProcessHeartbeat, ProviderFailure, SlowDatabase,
 };
 use holdfast_metadata::objects::protection::Underprotected;
 use holdfast_metadata::recovery::backup::Backup;
@@ -100,7 +100,7 @@ pub(crate) struct Facts {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Records {
     pub(crate) alert_failure: Option<Failure>,
-    pub(crate) processes: Vec<SeenProcess>,
+    pub(crate) processes: Vec<ProcessHeartbeat>,
     pub(crate) added_regions: Vec<Region>,
     /// The regions that are declared down, each with the time of the declaration.
     pub(crate) regions_down: Vec<(Region, u64)>,

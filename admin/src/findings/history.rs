@@ -13,7 +13,7 @@ use std::sync::Arc;
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::duration;
-use holdfast_metadata::snapshots::{History, Kept, Snapshot};
+use holdfast_metadata::snapshots::{History, KeptVersions, Snapshot};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use parking_lot::Mutex;
@@ -49,11 +49,14 @@ pub(crate) struct HistoryFacts {
 impl HistoryFacts {
     /// Returns the total of the versions that only history holds, or `None` if no bucket has
     /// history.
-    pub(crate) fn kept(&self) -> Option<Kept> {
-        self.histories.iter().map(|it| it.kept).reduce(|a, b| Kept {
-            versions: a.versions + b.versions,
-            bytes: a.bytes.saturating_add(b.bytes),
-        })
+    pub(crate) fn kept(&self) -> Option<KeptVersions> {
+        self.histories
+            .iter()
+            .map(|it| it.kept)
+            .reduce(|a, b| KeptVersions {
+                versions: a.versions + b.versions,
+                bytes: a.bytes.saturating_add(b.bytes),
+            })
     }
 }
 

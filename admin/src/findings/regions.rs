@@ -8,7 +8,7 @@ use holdfast_admin_api::findings::Severity::{Critical, Info, Warning};
 use holdfast_admin_api::findings::{Code, Finding, RegionState, Subject};
 use holdfast_admin_api::status::cluster::DatabaseRole;
 use holdfast_admin_api::units::{bytes, count};
-use holdfast_metadata::regions::{Lag, MOST_LOST_COUNTED};
+use holdfast_metadata::regions::{Lag, MAX_LOST_COUNTED};
 use holdfast_types::Region;
 
 use super::facts::Facts;
@@ -226,7 +226,7 @@ fn backlog(facts: &Facts, region: &Region) -> Option<Finding> {
 
 fn lost_versions(facts: &Facts) -> Option<Finding> {
     let lost = facts.records.as_ref().ok()?.lost_versions;
-    let at_least = if lost < MOST_LOST_COUNTED {
+    let at_least = if lost < MAX_LOST_COUNTED {
         ""
     } else {
         "at least "

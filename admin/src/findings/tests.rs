@@ -13,7 +13,7 @@ use holdfast_admin_api::findings::{RegionState, Verdict};
 use holdfast_admin_api::maintenance::workers::WorkerView;
 use holdfast_admin_api::status::cluster::NodeStatus;
 use holdfast_metadata::cluster::clock_guard::ClockStatus;
-use holdfast_metadata::cluster::{ClusterProcess, FolderReport, ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{ClusterProcess, FolderReport, ProcessHeartbeat, ProcessRole};
 use holdfast_metadata::recovery::backup::Backup;
 use holdfast_metadata::regions::Lag;
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
@@ -215,7 +215,7 @@ impl Facts {
             https: None,
             master_keys: None,
         };
-        self.rows().processes.push(SeenProcess {
+        self.rows().processes.push(ProcessHeartbeat {
             process,
             seen_ms_ago: silent_seconds * 1000,
         });

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_admin_api::error::{ErrorDetail, ErrorView};
 use holdfast_gateway::audit::{AuditUnavailable, Trail};
-use holdfast_iam::KeyRuleBroken;
+use holdfast_iam::InvalidKey;
 use holdfast_metadata::snapshots::HistoryError;
 use holdfast_metadata::{ErrorKind, MAY_HAVE_TAKEN_EFFECT, MetadataError};
 use holdfast_net::server::RequestId;
@@ -117,8 +117,8 @@ impl From<AuditUnavailable> for AdminError {
     }
 }
 
-impl From<KeyRuleBroken> for AdminError {
-    fn from(broken: KeyRuleBroken) -> Self {
+impl From<InvalidKey> for AdminError {
+    fn from(broken: InvalidKey) -> Self {
         Self::invalid(broken.to_string())
     }
 }

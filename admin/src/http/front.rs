@@ -27,7 +27,7 @@ use holdfast_gateway::audit::{AuditLog, AuditService};
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{ProcessHeartbeat, ProcessRole};
 use holdfast_net::server::RequestId;
 use holdfast_remote::RemoteStore;
 use holdfast_s3::sigv4::AmzDate;
@@ -332,11 +332,11 @@ fn signed_ms(head: &Parts) -> Option<u64> {
 /// by their last heartbeat. Among the live workers, `preferred` comes first, then those of this
 /// region. Among equals, a worker whose clock would refuse a signature from `signed_ms` comes last.
 fn workers(
-    mut processes: Vec<SeenProcess>,
+    mut processes: Vec<ProcessHeartbeat>,
     (own, first): (&Region, &Region),
     preferred: Option<&str>,
     signed_ms: Option<u64>,
-) -> Vec<SeenProcess> {
+) -> Vec<ProcessHeartbeat> {
     processes.retain(|it| it.process.role == ProcessRole::Worker);
     processes.sort_by_key(|it| {
         let silent_ms = (it.seen_ms_ago > HEARTBEAT_TIMEOUT_MS).then_some(it.seen_ms_ago);
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn the_same_worker_is_asked_while_it_lives() {
-        let seen = |id: u128, role, seen_ms_ago| SeenProcess {
+        let seen = |id: u128, role, seen_ms_ago| ProcessHeartbeat {
             process: ClusterProcess {
                 id: Uuid::from_u128(id),
                 role,

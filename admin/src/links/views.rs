@@ -4,7 +4,7 @@
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::{KeyProblem, RouteView};
 use holdfast_links::{set_aside_bucket, workers};
-use holdfast_metadata::cluster::SeenProcess;
+use holdfast_metadata::cluster::ProcessHeartbeat;
 use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem};
 use holdfast_metadata::links::{Route, RouteStatus};
 use holdfast_types::Region;
@@ -51,7 +51,7 @@ pub(crate) fn import_view(import: Import) -> ImportView {
 /// there.
 pub(crate) fn missing_worker(
     import: &ImportView,
-    processes: &[SeenProcess],
+    processes: &[ProcessHeartbeat],
     (own, first): (&Region, &Region),
 ) -> Option<String> {
     let mut regions = workers::regions_with_workers(processes, first).chain([own]);

@@ -15,12 +15,16 @@ use holdfast_admin_api::maintenance::workers::{
 };
 use holdfast_admin_api::storage::drives::{AddDrive, AddedView, DrainView, RemovedView};
 use holdfast_macros::boxed;
-use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord, OrdersChange, WorkerOrders};
+use holdfast_metadata::cluster::drives::{
+    DriveDuty, DriveRecord, WorkerSettings, WorkerSettingsChange,
+};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Clock, DriveId};
 use holdfast_workers::recovery::drill::DRILL;
 use holdfast_workers::runner::WorkerTable;
-use holdfast_workers::{DrainHandle, Draining, Orders, RepairHandle, WorkerStatus, told_draining};
+use holdfast_workers::{
+    DrainHandle, Draining, Orders, RepairHandle, WorkerStatus, saved_drain_progress,
+};
 
 use crate::maintenance::orders::{CommandError, REPAIR, RemovalMode, SCRUB, WorkerCommand};
 use crate::storage::drives::set::DriveSet;
@@ -50,7 +54,7 @@ pub async fn remember_orders(
     metadata: &Metadata,
     workers: &WorkerTable,
 ) -> Result<(), MetadataError> {
-    for WorkerOrders {
+    for WorkerSettings {
         name,
         pace_percent,
         paused,
@@ -152,13 +156,13 @@ impl Maintenance {
             orders.paused = paused.unwrap_or(orders.paused);
         });
         given.ok_or_else(unknown)?;
-        let orders = OrdersChange {
+        let orders = WorkerSettingsChange {
             name: worker.to_owned(),
             pace_percent: pace.map(Option::unwrap_or_default),
             paused,
         };
         self.metadata
-            .put_worker_orders(orders)
+            .put_worker_settings(orders)
             .await
             .map_err(|error| {
                 CommandError::Failed(format!(
@@ -223,7 +227,9 @@ impl Maintenance {
             return known;
         };
         if known.is_empty() {
-            let reported = told_draining(&self.metadata).await.unwrap_or_default();
+            let reported = saved_drain_progress(&self.metadata)
+                .await
+                .unwrap_or_default();
             let reported = reported.into_iter();
             known = reported
                 .map(|(drive, drain_state)| (drive, drain_view(drain_state, None)))

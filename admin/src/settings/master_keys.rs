@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DeletedView;
 use holdfast_admin_api::settings::master_keys::{MasterKeyView, MasterKeysView};
-use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
+use holdfast_metadata::cluster::{ClusterProcess, ProcessHeartbeat};
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_sealing::MasterKeyId;
 
@@ -91,7 +91,7 @@ async fn list_keys(admin: &Admin) -> Reply<MasterKeysView> {
 }
 
 /// Records for each key which processes lack it, and adds the keys that only other processes have.
-fn mark_missing_in_processes(keys: &mut Vec<MasterKeyView>, processes: &[SeenProcess]) {
+fn mark_missing_in_processes(keys: &mut Vec<MasterKeyView>, processes: &[ProcessHeartbeat]) {
     let processes = processes.iter().filter(|seen| seen.may_serve());
     let processes: Vec<&ClusterProcess> = processes.map(|seen| &seen.process).collect();
     for id in processes

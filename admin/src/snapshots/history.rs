@@ -7,7 +7,7 @@
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::history::{HistoriesView, HistorySettingsView, HistoryView};
 use holdfast_admin_api::status::CountView;
-use holdfast_metadata::snapshots::{History, HistorySettings, Kept};
+use holdfast_metadata::snapshots::{History, HistorySettings, KeptVersions};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 
@@ -18,7 +18,7 @@ use crate::http::route::{Call, Reply, handlers, page_limit};
 
 handlers!(Catalog: list, show, set);
 
-pub(crate) fn kept_view(kept: Kept) -> CountView {
+pub(crate) fn kept_view(kept: KeptVersions) -> CountView {
     CountView {
         count: kept.versions,
         bytes: kept.bytes,

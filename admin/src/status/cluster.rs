@@ -10,7 +10,7 @@ use holdfast_admin_api::status::DriveCount;
 use holdfast_admin_api::status::cluster::{
     DatabaseRole, DatabaseStatus, ProcessStatus, RegionStatus,
 };
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{ClusterProcess, ProcessHeartbeat, ProcessRole};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use holdfast_types::{DriveState, Region};
 
@@ -89,7 +89,7 @@ impl Facts {
     }
 }
 
-fn process_status(row: &SeenProcess, first_region: &Region) -> ProcessStatus {
+fn process_status(row: &ProcessHeartbeat, first_region: &Region) -> ProcessStatus {
     let process = &row.process;
     let role = match process.role {
         ProcessRole::Gateway => "gateway",

@@ -72,7 +72,7 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
         Err(error) => Err(error.into()),
         Ok(()) => {
             for region in before.iter().filter(|region| !policy.names(region)) {
-                admin.metadata.forget_unwanted(name, region).await?;
+                admin.metadata.cancel_unwanted_copies(name, region).await?;
             }
             let generation = policy.generation;
             tracing::info!(policy = name, generation, "changed a policy");

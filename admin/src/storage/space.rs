@@ -1,7 +1,7 @@
 //! `GET /admin/v1/space`: the size of each kind of data, and the command that frees it.
 //!
 //! The sizes come from the counters and queries behind the status and each topic's own commands. Kinds without a counter
-//! are read up to [`MOST_COUNTED`] rows, unless the caller lifts that limit.
+//! are read up to [`MAX_COUNTED_ROWS`] rows, unless the caller lifts that limit.
 //!
 //! The constants at the end list the kinds. A *safe point* is the newest automatic snapshot of a
 //! bucket of which a region has every object. A *fallback* is an overwritten version that is kept
@@ -14,7 +14,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::status::SpaceView;
 use holdfast_admin_api::storage::space::{Bound, LargestView, SpaceReportView, SpaceUseView};
 use holdfast_metadata::Metadata;
-use holdfast_metadata::model::{Accuracy, MOST_COUNTED};
+use holdfast_metadata::model::{Accuracy, MAX_COUNTED_ROWS};
 use holdfast_metadata::repair::OldCopies;
 
 use crate::http::route::{Call, Reply, handlers};
@@ -29,7 +29,7 @@ const NO_LIMIT: u64 = u64::MAX >> 2;
 async fn space(admin: &Admin, call: &Call<api::GetSpace>) -> Reply<SpaceReportView> {
     let max_rows = match call.params.count_all {
         Some(_) => NO_LIMIT,
-        None => MOST_COUNTED,
+        None => MAX_COUNTED_ROWS,
     };
     let (metadata, facts) = (&admin.metadata, admin.gather_facts().await);
     let mut uses = Vec::from(in_buckets(metadata, max_rows).await?);

@@ -100,7 +100,7 @@ impl JumpingClock {
     }
 
     /// Sets whether the clock is reported as synchronised.
-    pub fn say_synchronised(&self, is_synchronised: bool) {
+    pub fn set_synchronised(&self, is_synchronised: bool) {
         self.is_synchronised
             .store(is_synchronised, Ordering::SeqCst);
     }

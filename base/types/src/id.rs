@@ -90,7 +90,7 @@ uuid_id!(
 impl BlobId {
     /// Returns a lower bound for the ids that are generated at or after `at_ms` (milliseconds since
     /// 1970).
-    pub const fn first_made(at_ms: u64) -> Self {
+    pub const fn lower_bound_at(at_ms: u64) -> Self {
         Self::from_bytes(((at_ms as u128) << 80).to_be_bytes())
     }
 
@@ -271,8 +271,8 @@ mod tests {
             .as_millis() as u64;
         let made = BlobId::generate().made_ms().unwrap();
         assert!((before..before + 10_000).contains(&made), "{made}");
-        assert!(BlobId::first_made(before) < BlobId::generate());
-        assert!(BlobId::first_made(before + 10_000) > BlobId::generate());
+        assert!(BlobId::lower_bound_at(before) < BlobId::generate());
+        assert!(BlobId::lower_bound_at(before + 10_000) > BlobId::generate());
         assert_eq!(BlobId::from_bytes([0xFF; 16]).made_ms(), None);
     }
 

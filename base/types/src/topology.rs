@@ -48,7 +48,7 @@ impl DriveState {
 
     /// Returns whether the drive is healthy, even if it is draining. Its reports of present and
     /// missing fragments can then be trusted.
-    pub const fn is_well(self) -> bool {
+    pub const fn is_online_or_draining(self) -> bool {
         matches!(self, Self::Online | Self::Draining)
     }
 

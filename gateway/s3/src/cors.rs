@@ -138,7 +138,10 @@ fn allow_origin(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies)
 }
 
 /// Returns a request's method and origin, if a page's script may have sent it.
-pub fn asked_by(method: &Method, headers: &HeaderMap) -> Option<(CorsMethod, HeaderValue)> {
+pub fn cross_origin_request(
+    method: &Method,
+    headers: &HeaderMap,
+) -> Option<(CorsMethod, HeaderValue)> {
     let method = CorsMethod::parse(method.as_str())?;
     origin(headers).map(|origin| (method, origin.clone()))
 }

@@ -186,7 +186,7 @@ impl Headers {
 
     /// Returns whether the headers contain a customer key (SSE-C), which must not be sent over an
     /// unencrypted connection.
-    pub fn carry_customer_key(&self) -> bool {
+    pub fn contain_customer_key(&self) -> bool {
         let names = [
             header::CUSTOMER_ALGORITHM,
             header::CUSTOMER_KEY,

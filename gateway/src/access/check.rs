@@ -279,7 +279,7 @@ impl<'a> Check<'a> {
             .resource
             .strip_prefix(arn::S3_PREFIX)
             .unwrap_or_default();
-        let may_be_allowed = match (caller.and_then(Identity::released_limit), self.bucket) {
+        let may_be_allowed = match (caller.and_then(Identity::legacy_key_policy), self.bucket) {
             (Some(limit), _) => limit.allows_some_objects(need.action, name),
             (None, Some(bucket)) => {
                 let has_rights = caller.is_some_and(|it| it.is_root() || !it.policies.is_empty());

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use holdfast_identity::{AccessPolicy, AccountId, Conditions, Identity, Lookup, PolicyKind, arn};
 use holdfast_macros::boxed;
 use holdfast_metadata::events::NotificationRule;
-use holdfast_metadata::identity::{Author, BucketContext, PolicyPlace};
+use holdfast_metadata::identity::{Author, BucketContext, PolicyLocation};
 use holdfast_metadata::links::{Route, RuleAuthor};
 use holdfast_metadata::model::BucketId;
 use holdfast_metadata::{Metadata, MetadataError};
@@ -286,9 +286,9 @@ impl Scan {
     async fn read_policies(&self) -> Result<Vec<(AccountId, String, AccessPolicy)>> {
         let mut all = Vec::new();
         for (source, kind) in [
-            (PolicyPlace::Managed, "policy"),
-            (PolicyPlace::Inline, "inline policy"),
-            (PolicyPlace::Key, "the limit of key"),
+            (PolicyLocation::Managed, "policy"),
+            (PolicyLocation::Inline, "inline policy"),
+            (PolicyLocation::Key, "the limit of key"),
         ] {
             let mut after = Some(String::new());
             while let Some(cursor) = after.take() {

@@ -173,9 +173,10 @@ impl IamApi {
                 refuse(service, &fault, request_id)
             }
         };
-        if let (Service::Sts, Some((_, origin))) =
-            (service, cors::asked_by(&head.method, &head.headers))
-        {
+        if let (Service::Sts, Some((_, origin))) = (
+            service,
+            cors::cross_origin_request(&head.method, &head.headers),
+        ) {
             cors::let_any_origin_read(response.headers_mut(), &origin, Cookies::Refused);
         }
         if is_unread && head.version < Version::HTTP_2 {

@@ -62,7 +62,7 @@ impl Handler {
             if !requirements.is_empty() || self.commit != CommitMode::Async {
                 awaited = Some(group.writes.iter().map(|write| write.uid).collect());
             }
-            requirements.retain(|requirement| !requirement.is_kept_by(&group.durable_in));
+            requirements.retain(|requirement| !requirement.is_met_by(&group.durable_in));
             self.await_requirements(requirements, &bucket, target)
                 .await?;
         }

@@ -13,7 +13,8 @@ use std::ops::Range;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_macros::boxed;
 use holdfast_metadata::model::{
-    Bucket, BucketId, BucketLock, Found, ListPage, ListQuery, ObjectPart, Version, Versioning,
+    Bucket, BucketId, BucketLock, ListPage, ListQuery, LookupResult, ObjectPart, Version,
+    Versioning,
 };
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
@@ -50,7 +51,7 @@ pub enum SourceLookup {
     /// The local metadata is authoritative. The caller must query it afterwards.
     Here,
     /// The source has this version.
-    Found(Box<Found>),
+    Found(Box<LookupResult>),
     /// The source has deleted the version, although a local copy exists.
     Deleted,
 }

@@ -74,7 +74,7 @@ impl Handler {
             .await?;
         let is_cheaper_to_try = body.len <= SMALL_BODY_LEN
             && matches!(self.mode, WriteMode::Direct)
-            && self.metadata.is_far_and_writes_alone();
+            && self.metadata.should_skip_early_condition_check();
         if !is_cheaper_to_try {
             self.check_early(bucket, &input.key, &input.condition, target)
                 .await?;

@@ -131,7 +131,7 @@ impl Pipeline {
 
         let headers = request.facts.headers();
         headers.check_features()?;
-        check_customer_key(head, headers.carry_customer_key())?;
+        check_customer_key(head, headers.contain_customer_key())?;
         if route.kind == OperationKind::PostObject {
             return Err(FormReader::no_form());
         }

@@ -160,7 +160,7 @@ impl Site<'_> {
 
     fn add_cors_headers(&self, response: &mut Response<ResponseBody>) {
         cors::vary(response.headers_mut());
-        let cors_request = cors::asked_by(&self.head.method, &self.head.headers);
+        let cors_request = cors::cross_origin_request(&self.head.method, &self.head.headers);
         let (Some((method, origin)), Some(bucket)) = (cors_request, &self.context.bucket) else {
             return;
         };

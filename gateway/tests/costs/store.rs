@@ -226,7 +226,7 @@ async fn open_metadata(folder: &Path, drives: Arc<LocalStore>, hook: Arc<Stateme
     let journal = JournalConfig {
         cluster: CLUSTER,
         size: JournalSize::of("4+2".parse().unwrap()),
-        shelves: Arc::new(move || drives.shelves(FileStoreFolder::Metadata)),
+        file_stores: Arc::new(move || drives.file_stores(FileStoreFolder::Metadata)),
         rebase_bytes: JournalConfig::REBASE_BYTES,
         check_every: JournalConfig::CHECK_EVERY,
     };

@@ -48,7 +48,7 @@ async fn each_key_is_authorized_by_itself() {
     let policy = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:GetObject"],
         "Resource":["arn:aws:s3:::films/public/*"]}]}"#;
     Arc::make_mut(&mut lab.context).principal = Principal::Signed(Arc::new(Identity {
-        key_limit: Some(KeyLimit::of_root_key(policy)),
+        key_limit: Some(KeyLimit::from_root_key_policy(policy)),
         ..Identity::root(Account::first(), "limited")
     }));
     let output = open(&lab, &["secret", "public/a", "absent", "public/absent"]).await;

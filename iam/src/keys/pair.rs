@@ -30,7 +30,7 @@ impl fmt::Debug for KeyPair {
 
 /// Why an imported key or a key description is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum KeyRuleBroken {
+pub enum InvalidKey {
     /// The access key id is invalid.
     #[error("an access key is 3 to 128 letters, digits, `.`, `_` or `-`")]
     AccessKey,
@@ -62,7 +62,7 @@ impl KeyPair {
     ///
     /// # Errors
     /// If the pair could not sign a request.
-    pub fn migrated(access_key: String, secret_key: String) -> Result<Self, KeyRuleBroken> {
+    pub fn migrated(access_key: String, secret_key: String) -> Result<Self, InvalidKey> {
         check_migrated_key(&access_key, &secret_key)?;
         Ok(Self {
             access_key,
@@ -74,20 +74,20 @@ impl KeyPair {
     ///
     /// # Errors
     /// If the pair is not safe to use in headers, credential scopes, URLs and shells.
-    pub fn import(access_key: String, secret_key: String) -> Result<Self, KeyRuleBroken> {
+    pub fn import(access_key: String, secret_key: String) -> Result<Self, InvalidKey> {
         let access_good = (3..=128).contains(&access_key.len())
             && access_key
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'));
         if !access_good {
-            return Err(KeyRuleBroken::AccessKey);
+            return Err(InvalidKey::AccessKey);
         }
         let secret_good = (8..=128).contains(&secret_key.len())
             && secret_key
                 .bytes()
                 .all(|b| b.is_ascii_graphic() && !matches!(b, b'"' | b'\'' | b'\\'));
         if !secret_good {
-            return Err(KeyRuleBroken::SecretKey);
+            return Err(InvalidKey::SecretKey);
         }
         Ok(Self {
             access_key,
@@ -100,14 +100,14 @@ impl KeyPair {
 ///
 /// # Errors
 /// If it is too long, has control characters or is reserved for the root key.
-pub fn check_description(description: &str) -> Result<(), KeyRuleBroken> {
+pub fn check_description(description: &str) -> Result<(), InvalidKey> {
     let good = description.chars().count() <= 200
         && !description.chars().any(char::is_control)
         && description != ROOT_KEY_DESCRIPTION;
     if good {
         Ok(())
     } else {
-        Err(KeyRuleBroken::Description)
+        Err(InvalidKey::Description)
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
         for access in ["", "ab", "a b c", "a/b/c", "schlüssel", &"a".repeat(129)] {
             assert_eq!(
                 import(access, "longenough"),
-                Err(KeyRuleBroken::AccessKey),
+                Err(InvalidKey::AccessKey),
                 "{access}"
             );
         }
@@ -168,7 +168,7 @@ mod tests {
         ] {
             assert_eq!(
                 import("abc", secret),
-                Err(KeyRuleBroken::SecretKey),
+                Err(InvalidKey::SecretKey),
                 "{secret}"
             );
         }
@@ -178,7 +178,7 @@ mod tests {
     fn a_description_is_one_line_and_not_the_roots() {
         assert_eq!(check_description("for backups"), Ok(()));
         for bad in [ROOT_KEY_DESCRIPTION, "a\nb", &"x".repeat(201)] {
-            assert_eq!(check_description(bad), Err(KeyRuleBroken::Description));
+            assert_eq!(check_description(bad), Err(InvalidKey::Description));
         }
     }
 }

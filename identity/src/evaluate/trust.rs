@@ -49,7 +49,7 @@ pub fn evaluate_assume_role<'a>(
     conditions: &'a dyn Conditions,
 ) -> Decision<'a> {
     let evaluation = role.evaluation(action, Some(caller), conditions);
-    if caller.released_limit().is_some() {
+    if caller.legacy_key_policy().is_some() {
         return evaluation.decision(Reason::NotForReleasedKeys);
     }
     let search = &evaluation.search;

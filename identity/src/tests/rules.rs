@@ -299,7 +299,7 @@ fn a_released_key_keeps_its_format_its_message_and_its_limits() {
 
     let key = |text: &str| {
         signed(Identity {
-            key_limit: Some(KeyLimit::of_root_key(text)),
+            key_limit: Some(KeyLimit::from_root_key_policy(text)),
             ..root()
         })
     };

@@ -10,12 +10,12 @@
 //! so only a repair or a choice clears the record.
 
 use futures::FutureExt;
-use holdfast_metadata::imports::{KeyState, Seen, Sighting};
+use holdfast_metadata::imports::{KeyState, RecordReason, SourceState};
 use holdfast_metadata::links::{
     Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
 };
 use holdfast_metadata::model::Version;
-use holdfast_metadata::objects::foreign::ImportPlace;
+use holdfast_metadata::objects::foreign::ImportPosition;
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
@@ -33,9 +33,12 @@ pub(super) enum Cause {
     /// A client wrote the version to the source after the switch.
     AfterSwitch,
     /// The source has an older object than the one that was copied.
-    Older(ImportPlace),
+    Older(ImportPosition),
     /// The version's tags or object lock differ. `source_state` are those at the source.
-    Labels { theirs: Seen, is_conflict: bool },
+    Labels {
+        theirs: SourceState,
+        is_conflict: bool,
+    },
     /// The version's lock at the source has these headers, which this store can't keep.
     UnknownLock(String),
     /// The source deleted the version before the switch, so clients no longer see its copy.
@@ -49,7 +52,7 @@ pub(super) enum Cause {
     Unknown,
     /// An old version that was sent back to the source has since been given these tags or this lock
     /// there.
-    RelabelledCopy(Seen),
+    RelabelledCopy(SourceState),
 }
 
 pub(super) struct Finding {
@@ -141,10 +144,10 @@ impl Finding {
         }
     }
 
-    fn source_state(&self) -> Seen {
+    fn source_state(&self) -> SourceState {
         match &self.cause {
             Cause::Labels { theirs, .. } | Cause::RelabelledCopy(theirs) => theirs.clone(),
-            _ => Seen::from(&self.version),
+            _ => SourceState::from(&self.version),
         }
     }
 }
@@ -184,7 +187,7 @@ fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> Strin
     let own = findings.iter().flat_map(|it| &it.own);
     there
         + &digest(
-            &own.map(|it| json!([it.uid.to_string(), Seen::from(it)]))
+            &own.map(|it| json!([it.uid.to_string(), SourceState::from(it)]))
                 .collect(),
         )
 }
@@ -360,8 +363,8 @@ impl KeySync<'_> {
                 return Ok(());
             }
             // With versioning, the source's object still arrives as an older version.
-            Cause::BothWrote => Sighting::Latest,
-            _ => Sighting::Rejected,
+            Cause::BothWrote => RecordReason::Latest,
+            _ => RecordReason::Rejected,
         };
         Ok(self
             .engine

@@ -9,7 +9,7 @@ use std::ops::Range;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_gateway::ops::transfer::{self, Owner, digested};
 use holdfast_metadata::model::{BucketId, Upload, Version, VersionLock};
-use holdfast_metadata::objects::foreign::{Arrival, Foreign, ImportPlace, Provenance};
+use holdfast_metadata::objects::foreign::{Arrival, Foreign, ImportPosition, Provenance};
 use holdfast_metadata::{MetadataError, UploadEntry};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
@@ -30,7 +30,7 @@ use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_part
 /// How a version is written here.
 pub(super) enum CopyMode {
     /// As an imported version, with the id, ETag and date that it has at the source.
-    Import(ImportPlace),
+    Import(ImportPosition),
     /// As an ordinary client write on top of the existing versions.
     OnTop(WriteCondition),
 }
@@ -47,7 +47,7 @@ impl CopyMode {
 
 struct VersionCopy<'a> {
     condition: WriteCondition,
-    /// The lock for an ordinary write. An imported version has its lock in its `ImportPlace`
+    /// The lock for an ordinary write. An imported version has its lock in its `ImportPosition`
     /// instead.
     lock: ObjectLock,
     /// Whether the ETag is known to be computed from the MD5s of the parts, unless they are encrypted.

@@ -5,7 +5,7 @@
 //! those at the source. Each label is taken from the side that changed it. If both did, or if the
 //! source looks rolled back, the result is a conflict for the operator.
 
-use holdfast_metadata::imports::Seen;
+use holdfast_metadata::imports::SourceState;
 use holdfast_metadata::model::{LockState, RetentionMode, Version};
 
 use crate::Engine;
@@ -14,8 +14,8 @@ use crate::remote::Result;
 impl Engine {
     /// Returns the labels that an imported version will have when the import finishes. Until then,
     /// a compliance retention is stored in a weaker mode.
-    pub(super) async fn labels_of(&self, own: &Version) -> Result<Seen> {
-        let mut labels = Seen::from(own);
+    pub(super) async fn labels_of(&self, own: &Version) -> Result<SourceState> {
+        let mut labels = SourceState::from(own);
         if let Some(retention) = &mut labels.lock.retention
             && self.metadata.has_deferred_lock(own).await?
         {
@@ -29,10 +29,10 @@ impl Engine {
     pub(super) async fn merged_labels(
         &self,
         own: &Version,
-        base: Option<&Seen>,
-        ours: &Seen,
-        theirs: &Seen,
-    ) -> Result<Option<Seen>> {
+        base: Option<&SourceState>,
+        ours: &SourceState,
+        theirs: &SourceState,
+    ) -> Result<Option<SourceState>> {
         let merged = merge(base, ours, theirs, self.metadata.now_ms());
         if merged.as_ref().is_none_or(|it| it.tags == ours.tags) {
             return Ok(merged);
@@ -47,8 +47,13 @@ impl Engine {
 }
 
 /// Takes each label from the side that has changed it since `base`. `None` for a conflict.
-pub(super) fn merge(base: Option<&Seen>, ours: &Seen, theirs: &Seen, now_ms: u64) -> Option<Seen> {
-    let is_held = |it: &Seen| it.lock.legal_hold == Some(true);
+pub(super) fn merge(
+    base: Option<&SourceState>,
+    ours: &SourceState,
+    theirs: &SourceState,
+    now_ms: u64,
+) -> Option<SourceState> {
+    let is_held = |it: &SourceState| it.lock.legal_hold == Some(true);
     let lock = LockState {
         retention: changed_side(base, ours, theirs, |it| it.lock.retention)?
             .lock
@@ -58,7 +63,7 @@ pub(super) fn merge(base: Option<&Seen>, ours: &Seen, theirs: &Seen, now_ms: u64
     let tags = changed_side(base, ours, theirs, |it| &it.tags)?
         .tags
         .clone();
-    (!may_be_older(lock, ours.lock, now_ms)).then(|| Seen {
+    (!may_be_older(lock, ours.lock, now_ms)).then(|| SourceState {
         etag: ours.etag.clone(),
         tags,
         lock,
@@ -66,11 +71,11 @@ pub(super) fn merge(base: Option<&Seen>, ours: &Seen, theirs: &Seen, now_ms: u64
 }
 
 fn changed_side<'a, T: PartialEq>(
-    base: Option<&'a Seen>,
-    ours: &'a Seen,
-    theirs: &'a Seen,
-    label: impl Fn(&'a Seen) -> T,
-) -> Option<&'a Seen> {
+    base: Option<&'a SourceState>,
+    ours: &'a SourceState,
+    theirs: &'a SourceState,
+    label: impl Fn(&'a SourceState) -> T,
+) -> Option<&'a SourceState> {
     if label(ours) == label(theirs) || label(base?) == label(theirs) {
         return Some(ours);
     }
@@ -96,8 +101,8 @@ fn may_be_older(lock: LockState, known: LockState, now_ms: u64) -> bool {
 mod tests {
     use super::*;
 
-    fn labels(tag: &str, legal_hold: Option<bool>) -> Seen {
-        Seen {
+    fn labels(tag: &str, legal_hold: Option<bool>) -> SourceState {
+        SourceState {
             etag: String::new(),
             tags: [("k".to_owned(), tag.to_owned())].into(),
             lock: LockState {

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use holdfast_metadata::imports::{Import, ImportPhase, KeyState, Seen, Sighting};
+use holdfast_metadata::imports::{Import, ImportPhase, KeyState, RecordReason, SourceState};
 use holdfast_metadata::links::{Choice, DifferenceKind, Receipt, Subject};
 use holdfast_metadata::model::{BucketId, Version, VersionId};
 use http::Method;
@@ -36,9 +36,9 @@ pub(super) fn is_unknown(theirs: &Version, state: &KeyState) -> bool {
 }
 
 /// Whether `known` has the tags of `theirs`, and at least its lock. Some stores keep whole seconds.
-fn covers(known: &Seen, theirs: &Seen) -> bool {
-    let until = |it: &Seen| it.lock.retention.map(|it| it.until_ms / 1000);
-    let is_held = |it: &Seen| it.lock.legal_hold == Some(true);
+fn covers(known: &SourceState, theirs: &SourceState) -> bool {
+    let until = |it: &SourceState| it.lock.retention.map(|it| it.until_ms / 1000);
+    let is_held = |it: &SourceState| it.lock.legal_hold == Some(true);
     (theirs.tags.is_empty() || known.tags == theirs.tags)
         && is_held(known) >= is_held(theirs)
         && until(known) >= until(theirs)
@@ -58,7 +58,7 @@ impl KeySync<'_> {
             return Ok(None);
         }
         let copies = state.versions.iter().filter(|it| it.etag == theirs.etag);
-        let mut known: Vec<_> = copies.map(Seen::from).collect();
+        let mut known: Vec<_> = copies.map(SourceState::from).collect();
         if known.is_empty() || state.overrides.contains_key(&theirs.version_id.0) {
             return Ok(None);
         }
@@ -82,14 +82,14 @@ impl Engine {
     ) -> Result<()> {
         let id = receipt.id.clone().map_or_else(VersionId::null, VersionId);
         let version = Version::at_source(bucket, key, id);
-        let seen = Seen {
+        let seen = SourceState {
             etag: receipt.etag.clone(),
             tags: receipt.tags.clone(),
             lock: receipt.lock,
         };
         unless_ended(
             self.metadata
-                .record_import_seen(&version, seen, Sighting::Latest)
+                .record_import_seen(&version, seen, RecordReason::Latest)
                 .await,
         )
         .map(drop)

@@ -10,8 +10,8 @@
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_gateway::ops::transfer::{SourceLookup, provoked};
-use holdfast_metadata::imports::{KeyState, Sighting, VersionState};
-use holdfast_metadata::model::{Bucket, BucketId, Found, ObjectPart, Version, Versioning};
+use holdfast_metadata::imports::{KeyState, RecordReason, VersionState};
+use holdfast_metadata::model::{Bucket, BucketId, LookupResult, ObjectPart, Version, Versioning};
 use holdfast_s3::name::{ObjectKey, VersionId};
 use holdfast_s3::op::ByteStream;
 use http::Method;
@@ -81,7 +81,7 @@ impl Engine {
 
     async fn look_up(&self, bucket: &Bucket, key: &str, id: Option<&str>) -> Result<SourceLookup> {
         let found = |version| {
-            SourceLookup::Found(Box::new(Found {
+            SourceLookup::Found(Box::new(LookupResult {
                 bucket: bucket.clone(),
                 version,
                 first: None,
@@ -173,7 +173,7 @@ impl Engine {
         }
         Ok(self
             .metadata
-            .record_import_seen(theirs, theirs.into(), Sighting::Latest)
+            .record_import_seen(theirs, theirs.into(), RecordReason::Latest)
             .await?)
     }
 
@@ -294,7 +294,7 @@ impl Engine {
             .filter(|it| it.is_imported() && !state.is_changed() && state.seen.is_none())
         {
             self.metadata
-                .record_import_seen(own, self.labels_of(own).await?, Sighting::First)
+                .record_import_seen(own, self.labels_of(own).await?, RecordReason::First)
                 .await?;
         }
         Ok(())

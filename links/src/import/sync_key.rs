@@ -15,9 +15,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use futures::{FutureExt, TryStreamExt};
-use holdfast_metadata::imports::{KeyState, Seen, Sighting};
+use holdfast_metadata::imports::{KeyState, RecordReason, SourceState};
 use holdfast_metadata::model::Version;
-use holdfast_metadata::objects::foreign::ImportPlace;
+use holdfast_metadata::objects::foreign::ImportPosition;
 use holdfast_s3::checksum::ChecksumHasher;
 use holdfast_s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use http::Method;
@@ -196,11 +196,11 @@ impl KeySync<'_> {
                 }
                 continue;
             }
-            let position = ImportPlace {
+            let position = ImportPosition {
                 beneath: beneath.clone(),
                 newest,
                 replaces: own.map(|it| it.uid),
-                ..ImportPlace::default()
+                ..ImportPosition::default()
             };
             match self.difference(theirs, own, state, &position).await? {
                 Some(Cause::Outdated(_)) if self.is_late_write(theirs, own, state) => {
@@ -285,7 +285,7 @@ impl KeySync<'_> {
         &self,
         theirs: &Version,
         state: &KeyState,
-        position: ImportPlace,
+        position: ImportPosition,
     ) -> Result<bool> {
         let source = self.source;
         // A pass takes the copy of an old version as proof that the source is the same.
@@ -305,7 +305,7 @@ impl KeySync<'_> {
                 source.probe().await?;
                 self.engine
                     .metadata
-                    .record_import_seen(theirs, theirs.into(), Sighting::Rejected)
+                    .record_import_seen(theirs, theirs.into(), RecordReason::Rejected)
                     .await?;
                 tracing::warn!(%error, bucket = source.name.as_str(), key = self.key, version = theirs.version_id.0, "an import has left out a version, as accepted");
                 Ok(false)
@@ -376,7 +376,7 @@ impl KeySync<'_> {
         theirs: &Version,
         own: Option<&Version>,
         state: &KeyState,
-        position: &ImportPlace,
+        position: &ImportPosition,
     ) -> Result<Option<Cause>> {
         let Some(own) = own else {
             return Ok(Some(Cause::Outdated("it is missing here")));
@@ -443,8 +443,8 @@ impl KeySync<'_> {
     pub(super) async fn merge_labels(
         &self,
         own: &Version,
-        base: Option<&Seen>,
-        ours: &Seen,
+        base: Option<&SourceState>,
+        ours: &SourceState,
         description: &Description,
     ) -> Result<Option<Cause>> {
         let theirs = description.seen_with(&own.etag);

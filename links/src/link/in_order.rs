@@ -215,7 +215,7 @@ impl<'a> Reconciler<'a> {
         known: Option<&Receipt>,
     ) -> Result<()> {
         let mut receipt = there.adopted(known);
-        if (&receipt.tags, receipt.lock_there()) != (&there.receipt.tags, there.receipt.lock)
+        if (&receipt.tags, receipt.destination_lock()) != (&there.receipt.tags, there.receipt.lock)
             || there.description.unknown_lock.is_some()
         {
             receipt = receipt.unconfirmed();

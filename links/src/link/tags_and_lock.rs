@@ -36,7 +36,7 @@ impl Reconciler<'_> {
         let Some((sent, there)) = self.find_sent(version).await? else {
             return Ok(false);
         };
-        if (&sent.tags, sent.lock_there()) != (&there.receipt.tags, there.receipt.lock) {
+        if (&sent.tags, sent.destination_lock()) != (&there.receipt.tags, there.receipt.lock) {
             self.save_update(version, &there, sent.unconfirmed())
                 .await?;
         }
@@ -322,7 +322,7 @@ impl Field {
 
 /// The retention unless it has expired, in whole seconds as some stores keep it.
 fn active(receipt: &Receipt, now_ms: u64) -> Option<Retention> {
-    let retention = receipt.lock_there().retention?;
+    let retention = receipt.destination_lock().retention?;
     let until_ms = retention.until_ms / 1000 * 1000;
     (until_ms > now_ms).then_some(Retention {
         until_ms,

@@ -1,7 +1,7 @@
 //! An object of another store, as its response to a GET or HEAD describes it.
 
 use holdfast_gateway::ops::transfer;
-use holdfast_metadata::imports::Seen;
+use holdfast_metadata::imports::SourceState;
 use holdfast_metadata::model::{Attributes, LockState};
 use holdfast_metadata::storage_class::AWS_CLASSES;
 use holdfast_s3::head::Headers;
@@ -105,8 +105,8 @@ impl Description {
     }
 
     /// Returns the object's tags and lock with `etag`, as an import records them.
-    pub(crate) fn seen_with(&self, etag: &str) -> Seen {
-        Seen {
+    pub(crate) fn seen_with(&self, etag: &str) -> SourceState {
+        SourceState {
             etag: etag.to_owned(),
             tags: self.stored().tags,
             lock: self.lock,

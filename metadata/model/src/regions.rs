@@ -41,7 +41,7 @@ pub enum Outage {
 }
 
 /// The limit at which counting lost versions stops, because every metrics scrape counts them.
-pub const MOST_LOST_COUNTED: u64 = 10_000;
+pub const MAX_LOST_COUNTED: u64 = 10_000;
 
 /// A rule for copies on demand: when a region gets copies of a policy's objects, and how much space
 /// they may take.

@@ -14,7 +14,7 @@ use crate::error::{MetadataError, Result};
 use crate::identity::access::bucket;
 use crate::identity::reads;
 use crate::links::routes;
-use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
+use crate::model::{Bucket, BucketId, BucketLock, Quota, RateLimited, RemainingQuota, Versioning};
 use crate::objects::locks::{self, Lock};
 use crate::regions::destinations::BucketReplication;
 use crate::regions::{backfill, copying};
@@ -86,7 +86,7 @@ impl Apply for CreateBucket {
             replication: BucketReplication::default(),
             owner,
             mode: BucketMode::default(),
-            account_room: AccountRoom::default(),
+            account_room: RemainingQuota::default(),
         })
     }
 }
@@ -186,7 +186,7 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
         if left.is_none() {
             safe_points::recover::refuse_if_kept(tx, &bucket).await?;
         }
-        if left.is_some() || !safe_points::give_way(tx, bucket.id).await? {
+        if left.is_some() || !safe_points::drop_unless_user_history(tx, bucket.id).await? {
             return Err(MetadataError::BucketNotEmpty);
         }
     }
@@ -197,7 +197,7 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
         values![bucket.id.0, names],
     )
     .await?;
-    backfill::begin_anew_in(tx, &bucket.name).await
+    backfill::restart_for_bucket(tx, &bucket.name).await
 }
 
 /// Sets a bucket's default encryption, for writes that do not specify any. Only the S3 layer
@@ -213,7 +213,8 @@ pub async fn set_default_encryption(
     bucket: &str,
     value: Option<String>,
 ) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;
+    tx.fetch_in_turn(&[Lock::bucket(bucket).exclusive()])
+        .await?;
     let changed = tx
         .execute(
             "UPDATE buckets SET encryption = $2 WHERE name = $1",
@@ -282,7 +283,7 @@ pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Opti
 /// Takes the bucket's exclusive lock, to change a setting that writes depend on. No write can
 /// publish meanwhile.
 pub(crate) async fn lock_exclusive(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
-    let row = locks::fetch_under(tx, Lock::bucket(name).alone(), by_name(name)).await?;
+    let row = locks::fetch_under(tx, Lock::bucket(name).exclusive(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
     tx.pin.check_bucket(bucket.id)?;
     Ok(bucket)
@@ -293,7 +294,7 @@ pub(crate) async fn lock_exclusive_by_id(
     tx: &mut Tx<'_>,
     bucket: BucketId,
 ) -> Result<Option<Bucket>> {
-    let row = locks::fetch_under(tx, locks::bucket_of_alone(bucket), by_id(bucket)).await?;
+    let row = locks::fetch_under(tx, locks::exclusive_bucket_of(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
@@ -304,7 +305,7 @@ pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Resul
         "SELECT bucket_id, notification FROM buckets WHERE name = $1",
         values![name],
     );
-    let row = locks::fetch_under(tx, Lock::bucket(name).alone(), numbers).await?;
+    let row = locks::fetch_under(tx, Lock::bucket(name).exclusive(), numbers).await?;
     let row = row.ok_or(MetadataError::NoSuchBucket)?;
     let bucket = BucketId(row.signed(0)?);
     tx.pin.check_bucket(bucket)?;
@@ -331,7 +332,7 @@ pub(crate) fn read(row: &Row) -> Result<Bucket> {
         replication: row.optional_json(12)?.unwrap_or_default(),
         owner: reads::account_id(row, 13)?,
         mode: BucketMode::from_bits(row.optional_number(14)?),
-        account_room: AccountRoom::default(),
+        account_room: RemainingQuota::default(),
     })
 }
 

@@ -20,7 +20,7 @@ use self::reservations::{Needed, sum};
 use super::queries;
 use crate::error::{MetadataError, Result};
 use crate::identity::AUDIT_LOG_SETTING;
-use crate::model::{AccountRoom, Bucket, BucketId, Quota, Usage};
+use crate::model::{Bucket, BucketId, Quota, RemainingQuota, Usage};
 use crate::objects::locks::Lock;
 use crate::sql::{Statement, Tx, values};
 
@@ -104,7 +104,7 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
 
 /// Whether neither the bucket nor its account has a quota.
 pub(crate) fn is_unlimited(bucket: &Bucket) -> bool {
-    bucket.quota.is_none() && bucket.account_room == AccountRoom::default()
+    bucket.quota.is_none() && bucket.account_room == RemainingQuota::default()
 }
 
 /// No quota applies to the audit log's bucket: filling the account or lowering a quota must not stop the log.
@@ -165,7 +165,8 @@ pub async fn bucket_stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
 /// `NoSuchBucket`.
 #[command]
 pub async fn set_quota(tx: &mut Tx<'_>, bucket: &str, quota: Quota) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;
+    tx.fetch_in_turn(&[Lock::bucket(bucket).exclusive()])
+        .await?;
     let changed = tx
         .execute(
             "UPDATE buckets SET quota_bytes = $2, quota_objects = $3 WHERE name = $1",

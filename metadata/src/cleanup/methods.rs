@@ -18,7 +18,9 @@ use crate::cleanup::sweep::{BeginSweeps, BegunSweep};
 use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
-use crate::model::{Change, ChangeCursor, Debt, Garbage, MOST_COUNTED, OpId, Reclaimed, Totals};
+use crate::model::{
+    Change, ChangeCursor, Debt, Garbage, MAX_COUNTED_ROWS, OpId, Reclaimed, Totals,
+};
 use crate::objects::heads::reclaim::ReclaimHeads;
 use crate::objects::outcomes::{Condemn, Resolve};
 use crate::placement::debts;
@@ -176,10 +178,10 @@ impl Metadata {
         run_command!(self, fold_usage(floor, limit))
     }
 
-    /// The totals, with each queue counted up to [`MOST_COUNTED`].
+    /// The totals, with each queue counted up to [`MAX_COUNTED_ROWS`].
     #[boxed]
     pub async fn totals(&self) -> Result<Totals> {
-        self.totals_up_to(MOST_COUNTED).await
+        self.totals_up_to(MAX_COUNTED_ROWS).await
     }
 
     /// The change log after a cursor, without gaps.

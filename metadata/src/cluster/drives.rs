@@ -79,7 +79,7 @@ pub struct PlacedOn {
 
 /// The operator's settings for all background workers with one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WorkerOrders {
+pub struct WorkerSettings {
     /// The workers' name.
     pub name: String,
     /// The share of the time that they may work, in percent. `None` means the default.
@@ -88,10 +88,10 @@ pub struct WorkerOrders {
     pub paused: bool,
 }
 
-/// A change of [`WorkerOrders`]. `None` keeps the stored value, which another process may just have
+/// A change of [`WorkerSettings`]. `None` keeps the stored value, which another process may just have
 /// set.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OrdersChange {
+pub struct WorkerSettingsChange {
     /// The workers' name.
     pub name: String,
     /// The new pace, or 0 for the default.

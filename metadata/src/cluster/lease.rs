@@ -40,7 +40,7 @@ pub struct TakeLease {
 
 /// The result of a request for a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LeaseAnswer {
+pub enum LeaseResponse {
     /// The requester holds the lease.
     Ours {
         /// The generation, which is higher than all earlier ones unless the lease was kept.

@@ -5,7 +5,7 @@
 //! digest differs from the reader's.
 
 use crate::cluster::drives::{self, DriveRecord};
-use crate::cluster::{SeenProcess, StorageNode};
+use crate::cluster::{ProcessHeartbeat, StorageNode};
 use crate::error::Result;
 use crate::sql::{Row, Tx, values};
 
@@ -17,7 +17,7 @@ pub struct Membership {
     /// The drives in id order, including removed ones.
     pub drives: Vec<DriveRecord>,
     /// The processes that were seen within a day.
-    pub processes: Vec<SeenProcess>,
+    pub processes: Vec<ProcessHeartbeat>,
     drives_digest: Vec<u8>,
 }
 
@@ -34,7 +34,7 @@ impl Membership {
         match row.str(5)? {
             "drive" => self.drives.push(drives::queries::record(row)?),
             "node" => self.nodes.push(row.json(3)?),
-            "process" => self.processes.push(SeenProcess {
+            "process" => self.processes.push(ProcessHeartbeat {
                 process: row.json(3)?,
                 seen_ms_ago: now_ms.saturating_sub(row.number(2)?),
             }),

@@ -2,7 +2,7 @@
 
 use holdfast_metadata_macros::query;
 
-use crate::cluster::{ClusterProcess, GatewayReads, ProcessRole, SeenProcess, StorageNode};
+use crate::cluster::{ClusterProcess, GatewayReads, ProcessHeartbeat, ProcessRole, StorageNode};
 use crate::error::Result;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
@@ -17,7 +17,7 @@ pub async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
 
 /// The processes that were seen within a day.
 #[query]
-pub async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
+pub async fn processes(tx: &mut Tx<'_>) -> Result<Vec<ProcessHeartbeat>> {
     let mut reads = Reads::new();
     let rows = reads.add(Statement::new(PROCESSES, &[]));
     let (mut fetched, now_ms) = tx.fetch_batch_and_time(reads).await?;
@@ -41,10 +41,10 @@ pub async fn probe_read(tx: &mut Tx<'_>) -> Result<()> {
 pub(crate) const PROCESSES: &str = "SELECT detail, seen_ms FROM processes ORDER BY id";
 
 /// Reads the rows of [`PROCESSES`].
-pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProcess>> {
+pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<ProcessHeartbeat>> {
     rows.iter()
         .map(|row| {
-            Ok(SeenProcess {
+            Ok(ProcessHeartbeat {
                 process: row.json(0)?,
                 seen_ms_ago: now_ms.saturating_sub(row.number(1)?),
             })

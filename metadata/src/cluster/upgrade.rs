@@ -36,7 +36,8 @@ pub async fn is_upgraded(tx: &mut Tx<'_>) -> Result<bool> {
 pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
     // Processes register under this lock. So one that is starting is either seen here, or refused
     // by the trigger of schema 22.
-    tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
+    tx.fetch_in_turn(&[Lock::wrapping_key().exclusive()])
+        .await?;
     if is_upgraded(tx).await? {
         return Ok(true);
     }

@@ -246,8 +246,8 @@ impl PostgresEngine {
         self.shared.leader_state.leader_region()
     }
 
-    /// See [`crate::Metadata::is_far_and_writes_alone`].
-    pub(crate) fn is_far_and_writes_alone(&self) -> bool {
+    /// See [`crate::Metadata::should_skip_early_condition_check`].
+    pub(crate) fn should_skip_early_condition_check(&self) -> bool {
         let refusal = *self.shared.last_refusal.lock();
         self.shared.buffers_writes()
             && refusal.is_none_or(|at| at.elapsed() > REFUSAL_MEMORY)

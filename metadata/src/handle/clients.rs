@@ -52,9 +52,9 @@ impl Metadata {
     /// Returns true if the leader is in another region, a PUT would now get its own transaction,
     /// and no write condition has failed recently. Checking a condition before the write then costs
     /// a round trip, and is unlikely to save other writes any delay.
-    pub fn is_far_and_writes_alone(&self) -> bool {
+    pub fn should_skip_early_condition_check(&self) -> bool {
         let engine = self.inner.engine.with_servers();
-        engine.is_some_and(PostgresEngine::is_far_and_writes_alone)
+        engine.is_some_and(PostgresEngine::should_skip_early_condition_check)
     }
 
     /// Records that a write's condition has failed. Clients may be polling a lock file, and must

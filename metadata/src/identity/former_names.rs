@@ -6,7 +6,7 @@ use holdfast_identity::without_grants_to;
 
 use super::access::bucket::POLICY;
 use super::reads::account_id;
-use super::stored_policies::{self, PolicyPlace};
+use super::stored_policies::{self, PolicyLocation};
 use super::{IamEntity, IamRole};
 use crate::buckets;
 use crate::engine::apply::json;
@@ -69,7 +69,7 @@ async fn edit_settings(
 async fn edit_trust_policies(tx: &mut Tx<'_>, former: &str) -> Result<()> {
     let mut after = String::new();
     loop {
-        let page = stored_policies::stored_policies(tx, PolicyPlace::Trust, &after).await?;
+        let page = stored_policies::stored_policies(tx, PolicyLocation::Trust, &after).await?;
         if page.is_empty() {
             return Ok(());
         }

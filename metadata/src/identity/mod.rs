@@ -36,7 +36,7 @@ pub use sessions::{
     MAX_SESSIONS_PER_SOURCE, SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord,
     SessionRights, SessionSource,
 };
-pub use stored_policies::{PolicyPlace, StoredPolicy};
+pub use stored_policies::{PolicyLocation, StoredPolicy};
 
 /// The bucket setting that marks a bucket of the audit log.
 pub const AUDIT_LOG_SETTING: &str = "audit_log";

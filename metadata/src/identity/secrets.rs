@@ -15,7 +15,7 @@ use holdfast_sealing::{Fingerprint, Keyring, MasterKey, NoWrappingKey, SecretErr
 use parking_lot::RwLock;
 
 use crate::cluster::master_keys::{self, wrapping_key};
-use crate::cluster::{self, ProcessRole, SeenProcess};
+use crate::cluster::{self, ProcessHeartbeat, ProcessRole};
 use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
 use crate::sql::{Row, Tx, values};
@@ -172,7 +172,7 @@ impl Secrets {
             return Ok(Some(PlainReason::MasterKeyWasNotShared));
         }
         // A standalone server has no process rows.
-        let is_gateway = |heartbeat: &SeenProcess| {
+        let is_gateway = |heartbeat: &ProcessHeartbeat| {
             heartbeat.may_serve() && heartbeat.process.role == ProcessRole::Gateway
         };
         let has_gateway = processes.is_empty() || processes.iter().any(is_gateway);

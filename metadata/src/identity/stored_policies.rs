@@ -10,7 +10,7 @@ use crate::sql::{Row, Tx, values};
 
 /// Where a policy is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PolicyPlace {
+pub enum PolicyLocation {
     /// On a bucket.
     Bucket,
     /// As the default version of a managed policy.
@@ -36,7 +36,7 @@ pub struct StoredPolicy {
     pub text: String,
 }
 
-impl PolicyPlace {
+impl PolicyLocation {
     /// The kind of its documents.
     pub const fn kind(self) -> PolicyKind {
         match self {
@@ -80,7 +80,7 @@ impl PolicyPlace {
 #[query]
 pub async fn stored_policies(
     tx: &mut Tx<'_>,
-    place: PolicyPlace,
+    place: PolicyLocation,
     after: &str,
 ) -> Result<Vec<StoredPolicy>> {
     let read = |row: &Row| {
@@ -89,7 +89,7 @@ pub async fn stored_policies(
             account: account_id(row, 1)?,
             name: row.text(2)?,
             text: match place {
-                PolicyPlace::Trust => row.json::<IamRole>(3)?.trust,
+                PolicyLocation::Trust => row.json::<IamRole>(3)?.trust,
                 _ => row.text(3)?,
             },
         })

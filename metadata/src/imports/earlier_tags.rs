@@ -9,7 +9,7 @@
 
 use holdfast_metadata_macros::query;
 
-use super::Seen;
+use super::SourceState;
 use super::seen::UPSERT;
 use crate::engine::apply::json;
 use crate::error::Result;
@@ -31,26 +31,30 @@ fn row_id(local: &Version) -> String {
 ///
 /// Tags of an overwritten object are left out.
 #[query]
-pub async fn earlier_import_tags(tx: &mut Tx<'_>, local: &Version) -> Result<Vec<Seen>> {
+pub async fn earlier_import_tags(tx: &mut Tx<'_>, local: &Version) -> Result<Vec<SourceState>> {
     let row = tx
         .fetch_one(SELECT, values![local.bucket.0, &local.key, &row_id(local)])
         .await?;
-    let mut earlier: Vec<Seen> = row.map_or(Ok(Vec::new()), |it| it.json(0))?;
+    let mut earlier: Vec<SourceState> = row.map_or(Ok(Vec::new()), |it| it.json(0))?;
     earlier.retain(|it| it.etag == local.etag);
     Ok(earlier)
 }
 
 /// Records the tags of `local` and of its `import_seen` row, if the source now has different tags.
 /// The caller holds the key's lock.
-pub(super) async fn remember(tx: &mut Tx<'_>, local: &Version, at_source: &Seen) -> Result<()> {
+pub(super) async fn remember(
+    tx: &mut Tx<'_>,
+    local: &Version,
+    at_source: &SourceState,
+) -> Result<()> {
     let row = tx
         .fetch_one(
             SELECT,
             values![local.bucket.0, &local.key, &local.version_id.0],
         )
         .await?;
-    let mut earlier = vec![Seen::from(local)];
-    earlier.extend(row.map(|it| it.json::<Seen>(0)).transpose()?);
+    let mut earlier = vec![SourceState::from(local)];
+    earlier.extend(row.map(|it| it.json::<SourceState>(0)).transpose()?);
     earlier.retain(|it| !it.tags.is_empty() && it.tags != at_source.tags);
     if earlier.is_empty() {
         return Ok(());

@@ -91,7 +91,7 @@ pub async fn start_import(
 ) -> Result<()> {
     let mut bucket = buckets::commands::lock_exclusive(tx, bucket).await?;
     // This comes first, because it takes the lock that a new snapshot needs.
-    safe_points::give_way(tx, bucket.id).await?;
+    safe_points::drop_unless_user_history(tx, bucket.id).await?;
     check_importable(tx, &bucket).await?;
     registry::hold(tx, link).await?;
     let after_sequence = Some(raise_sequences(tx, bucket.id).await?);

@@ -12,7 +12,7 @@ use crate::handle::{Metadata, run_query};
 use crate::imports::jobs;
 use crate::imports::place::Retract;
 use crate::imports::seen::Relabel;
-use crate::imports::{ImportPhase, Pass, Seen};
+use crate::imports::{ImportPhase, Pass, SourceState};
 use crate::links::routes;
 use crate::model::{Bucket, BucketId, Version};
 use crate::objects::foreign::insert::InsertForeign;
@@ -54,8 +54,8 @@ impl Metadata {
     pub async fn relabel_imported(
         &self,
         local: &Version,
-        wanted: Seen,
-        at_source: Seen,
+        wanted: SourceState,
+        at_source: SourceState,
     ) -> Result<()> {
         self.run(Relabel {
             own: local.clone(),

@@ -31,4 +31,4 @@ pub use model::{
     Import, ImportJob, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, ReleaseSpace,
     SourceFacts, Tally, VolumeFacts,
 };
-pub use seen::{Seen, SeenSetting, SeenSettings, Sighting, VersionState};
+pub use seen::{RecordReason, SeenSetting, SeenSettings, SourceState, VersionState};

@@ -12,7 +12,7 @@ use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Seen;
+use super::SourceState;
 use crate::model::{BucketId, Version};
 
 /// The import of one bucket from a bucket in a linked S3 service.
@@ -286,7 +286,7 @@ pub struct KeyState {
     pub lost: BTreeSet<Uuid>,
     /// The source's versions as clients last saw them, by id. Has the id [`Self::ALL_VERSIONS`] if
     /// an operator has named the key.
-    pub seen: BTreeMap<String, Seen>,
+    pub seen: BTreeMap<String, SourceState>,
 }
 
 impl KeyState {

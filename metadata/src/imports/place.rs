@@ -16,7 +16,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::{
     BucketLock, LockState, RetentionMode, Version, VersionId, VersionSelector, Versioning,
 };
-use crate::objects::foreign::ImportPlace;
+use crate::objects::foreign::ImportPosition;
 use crate::objects::foreign::insert::Slot;
 use crate::objects::lookup::versions;
 use crate::objects::versions::write::{self, Existing, Writing};
@@ -36,7 +36,7 @@ pub(crate) async fn find_slot(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
     id: &VersionId,
-    import_position: &ImportPlace,
+    import_position: &ImportPosition,
     current: Option<&Existing>,
 ) -> Result<Slot> {
     let Writing { bucket, key, .. } = writing;

@@ -25,7 +25,7 @@ use crate::model::{
     VersionSelector,
 };
 use crate::objects::foreign::insert::Content;
-use crate::objects::foreign::{Arrival, Foreign, ImportPlace};
+use crate::objects::foreign::{Arrival, Foreign, ImportPosition};
 use crate::objects::heads;
 use crate::objects::lookup::versions;
 use crate::objects::versions::write::{self, Writing};
@@ -35,7 +35,7 @@ use crate::sql::{Tx, values};
 
 /// The parts of a version that can change while its id stays the same.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct SourceState {
     /// Its ETag.
     pub etag: String,
     /// Its tags.
@@ -44,7 +44,7 @@ pub struct Seen {
     pub lock: LockState,
 }
 
-impl From<&Version> for Seen {
+impl From<&Version> for SourceState {
     fn from(version: &Version) -> Self {
         Self {
             etag: version.etag.clone(),
@@ -59,7 +59,7 @@ impl From<&Version> for Seen {
 
 /// The reason to record a version of the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sighting {
+pub enum RecordReason {
     /// A client reads it, or an operator has decided about it.
     Latest,
     /// A client is about to change its copy. A record that exists is at least as new.
@@ -93,7 +93,7 @@ pub struct VersionState {
     /// Whether the only override is that of the whole key, which the mirror has taken over.
     is_only_detached: bool,
     /// The version's recorded state at the source.
-    pub seen: Option<Seen>,
+    pub seen: Option<SourceState>,
 }
 
 impl VersionState {
@@ -158,7 +158,7 @@ pub(crate) async fn refresh(
     tx: &mut Tx<'_>,
     writing: &Writing<'_>,
     id: &VersionId,
-    seen: &Seen,
+    seen: &SourceState,
 ) -> Result<()> {
     let sql =
         "UPDATE import_seen SET seen = $4 WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
@@ -175,12 +175,12 @@ pub(crate) async fn refresh(
 pub async fn record_import_seen(
     tx: &mut Tx<'_>,
     version: &Version,
-    seen: Seen,
-    sighting: Sighting,
+    seen: SourceState,
+    sighting: RecordReason,
 ) -> Result<()> {
     let (bucket, key, id) = (version.bucket, &version.key, &version.version_id.0);
     lock_importing(tx, bucket).await?;
-    if sighting == Sighting::Rejected {
+    if sighting == RecordReason::Rejected {
         let at_ms = write::lock_key(tx, bucket, key).await?.last_modified_ms;
         let writes = [
             overrides::insert(bucket, key, id, at_ms),
@@ -188,7 +188,7 @@ pub async fn record_import_seen(
         ];
         tx.execute_all(&writes).await?;
     }
-    let sql = if sighting == Sighting::First {
+    let sql = if sighting == RecordReason::First {
         INSERT
     } else {
         UPSERT
@@ -208,7 +208,7 @@ pub async fn name_import_keys(
     keys: BTreeSet<String>,
 ) -> Result<()> {
     lock_importing(tx, bucket).await?;
-    let nothing = json(&Seen::default())?;
+    let nothing = json(&SourceState::default())?;
     for key in &keys {
         tx.execute(
             INSERT,
@@ -228,8 +228,8 @@ pub async fn name_import_keys(
 /// This causes no event.
 pub(crate) struct Relabel {
     pub(crate) own: Version,
-    pub(crate) wanted: Seen,
-    pub(crate) at_source: Seen,
+    pub(crate) wanted: SourceState,
+    pub(crate) at_source: SourceState,
 }
 
 #[boxed]
@@ -272,7 +272,7 @@ impl Relabel {
             version_id: self.own.version_id.clone(),
             last_modified_ms: self.own.last_modified_ms,
             etag: self.own.etag.clone(),
-            arrival: Arrival::Import(ImportPlace::default()),
+            arrival: Arrival::Import(ImportPosition::default()),
         };
         let mut content = Content::default();
         content.attributes.tags.clone_from(&self.at_source.tags);
@@ -288,7 +288,11 @@ impl Relabel {
     }
 
     async fn set_lock(&self, tx: &mut Tx<'_>, writing: &Writing<'_>) -> Result<()> {
-        let (uid, before, wanted) = (&self.own.uid, Seen::from(&self.own).lock, self.wanted.lock);
+        let (uid, before, wanted) = (
+            &self.own.uid,
+            SourceState::from(&self.own).lock,
+            self.wanted.lock,
+        );
         if !wanted.is_empty() && writing.bucket.object_lock == BucketLock::Off {
             return Err(MetadataError::NoObjectLock);
         }

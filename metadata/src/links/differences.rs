@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::queue;
 use crate::engine::apply::json;
 use crate::error::Result;
-use crate::model::{BucketId, MOST_COUNTED};
+use crate::model::{BucketId, MAX_COUNTED_ROWS};
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
 
 /// A bucket, and the bucket that it is compared with.
@@ -170,13 +170,16 @@ pub async fn differences(
     rows.iter().map(read).collect()
 }
 
-/// Counts the differences that are not accepted, up to [`crate::model::MOST_COUNTED`].
+/// Counts the differences that are not accepted, up to [`crate::model::MAX_COUNTED_ROWS`].
 #[query]
 pub async fn open_differences(tx: &mut Tx<'_>, pair: Pair) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM link_differences \
                WHERE route_id = $1 AND bucket_id = $2 AND choice <> '\"both\"' LIMIT $3) AS counted";
-    tx.number_or_zero(sql, values![&pair.route_id(), pair.bucket.0, MOST_COUNTED])
-        .await
+    tx.number_or_zero(
+        sql,
+        values![&pair.route_id(), pair.bucket.0, MAX_COUNTED_ROWS],
+    )
+    .await
 }
 
 /// Deletes some of a pair's rows. Returns whether there were any.

@@ -139,7 +139,7 @@ impl Route {
     }
 }
 
-/// A route's backlog. Counts stop at [`crate::model::MOST_COUNTED`].
+/// A route's backlog. Counts stop at [`crate::model::MAX_COUNTED_ROWS`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteStatus {
     /// The route.
@@ -264,7 +264,7 @@ impl Receipt {
     }
 
     /// The lock that the destination should have.
-    pub fn lock_there(&self) -> LockState {
+    pub fn destination_lock(&self) -> LockState {
         LockState {
             retention: self.kept_retention.or(self.lock.retention),
             ..self.lock

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::queue::{self, CONSUMER};
 use super::{Conflict, Pair, Receipt, RouteStatus, Subject, differences, routes};
 use crate::error::{MetadataError, Result};
-use crate::model::{BucketId, MOST_COUNTED, Version};
+use crate::model::{BucketId, MAX_COUNTED_ROWS, Version};
 use crate::objects::lookup::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
@@ -26,12 +26,12 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
     let sql = "SELECT bucket_id, COUNT(DISTINCT key), MIN(at_ms), COUNT(*) FROM (SELECT bucket_id, key, at_ms FROM changes \
                WHERE (transaction_id, change_number) > (SELECT transaction_id, change_number FROM change_consumers WHERE name = $1) \
                ORDER BY transaction_id, change_number LIMIT $2) AS unread GROUP BY bucket_id";
-    let unread = tx.fetch(sql, values![CONSUMER, MOST_COUNTED]).await?;
+    let unread = tx.fetch(sql, values![CONSUMER, MAX_COUNTED_ROWS]).await?;
     let is_cut_off = unread
         .iter()
         .map(|row| row.number(3))
         .sum::<Result<u64>>()?
-        == MOST_COUNTED;
+        == MAX_COUNTED_ROWS;
     let is_unknown = is_cut_off || queue::has_missed_changes(tx).await?;
     let mut statuses = Vec::new();
     for mut route in routes {
@@ -39,7 +39,7 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
                    (SELECT COUNT(*) FROM (SELECT 1 FROM link_queue WHERE route_id = $1 AND error IS NOT NULL LIMIT $2) AS failed), \
                    (SELECT MIN(changed_ms) FROM link_queue WHERE route_id = $1 AND changed_ms IS NOT NULL)";
         let row = tx
-            .fetch_one(sql, values![&route.id, MOST_COUNTED])
+            .fetch_one(sql, values![&route.id, MAX_COUNTED_ROWS])
             .await?
             .ok_or(MetadataError::NotFound("route"))?;
         let (mut pending, mut oldest_ms) =

@@ -42,12 +42,12 @@ pub struct AccountUsage {
 /// The remaining quota of a bucket's account at the time when a command locked the bucket. `None`
 /// means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct AccountRoom {
+pub struct RemainingQuota {
     pub(crate) bytes: Option<u64>,
     pub(crate) objects: Option<u64>,
 }
 
-impl AccountRoom {
+impl RemainingQuota {
     pub(crate) fn fits(self, more: Usage) -> bool {
         self.bytes.is_none_or(|room| more.bytes <= room)
             && self.objects.is_none_or(|room| more.versions <= room)

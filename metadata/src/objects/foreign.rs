@@ -29,7 +29,7 @@ pub struct Foreign {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Arrival {
     /// From the source of an import.
-    Import(ImportPlace),
+    Import(ImportPosition),
     /// Over a link. Versions are ordered by date, then by origin.
     Replica {
         /// The store and bucket in which it was written.
@@ -40,7 +40,7 @@ pub enum Arrival {
 /// The position of an imported version among its key's versions. The write fails with
 /// `SourceChanged` if the key is no longer as described.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ImportPlace {
+pub struct ImportPosition {
     /// The next newer imported version.
     pub beneath: Option<VersionId>,
     /// The key's newest imported version when the source was listed.

@@ -140,7 +140,7 @@ impl<'n> Lock<'n> {
     }
 
     /// Returns the statement that takes the lock exclusively.
-    pub(crate) fn alone(self) -> Statement<'n> {
+    pub(crate) fn exclusive(self) -> Statement<'n> {
         Statement::lock(exclusive!("$1 || $2"), values![self.kind, self.name])
     }
 }
@@ -157,7 +157,7 @@ pub(crate) fn share_bucket_of(id: BucketId) -> Statement<'static> {
 }
 
 /// Takes the same lock exclusively.
-pub(crate) fn bucket_of_alone(id: BucketId) -> Statement<'static> {
+pub(crate) fn exclusive_bucket_of(id: BucketId) -> Statement<'static> {
     Statement::lock(
         concat!(
             exclusive!("'bucket ' || name"),

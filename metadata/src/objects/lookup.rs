@@ -113,9 +113,9 @@ pub(crate) struct PackedLookup {
     pub(crate) version: Version,
     /// The slice that contains byte `at`, if a slice was requested and the version is long enough.
     pub(crate) slice: Option<PackedSlice>,
-    /// See [`crate::model::Found::replication`].
+    /// See [`crate::model::LookupResult::replication`].
     pub(crate) replication: Option<Replication>,
-    /// See [`crate::model::Found::durable_in`].
+    /// See [`crate::model::LookupResult::durable_in`].
     pub(crate) durable_in: Vec<Region>,
 }
 

@@ -15,7 +15,7 @@ use crate::command::{
 };
 use crate::error::Result;
 use crate::handle::{Metadata, run_query, unpack_blob};
-use crate::model::{Detail, Found, ListPage, ListQuery, LocatedSlice, VersionSelector};
+use crate::model::{Detail, ListPage, ListQuery, LocatedSlice, LookupResult, VersionSelector};
 use crate::objects::listing;
 use crate::objects::lookup::slices::{self, PackedSlice};
 use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
@@ -115,7 +115,7 @@ impl Metadata {
         key: &[u8],
         selector: &VersionSelector,
         at: Option<i64>,
-    ) -> Result<Found> {
+    ) -> Result<LookupResult> {
         self.find_with(bucket, key, selector, at, Detail::Plain)
             .await
     }
@@ -132,7 +132,7 @@ impl Metadata {
         selector: &VersionSelector,
         at: Option<i64>,
         detail: Detail,
-    ) -> Result<Found> {
+    ) -> Result<LookupResult> {
         let (region, hint) = (&self.inner.region, &self.inner.replication_hint);
         let packed = match at {
             Some(at) => run_query!(
@@ -148,7 +148,7 @@ impl Metadata {
             Some(slice) => Some(self.named(|numbers| unpack_slice(numbers, &slice)).await?),
             None => None,
         };
-        Ok(Found {
+        Ok(LookupResult {
             bucket: packed.bucket,
             version: packed.version,
             first,

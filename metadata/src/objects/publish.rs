@@ -23,7 +23,7 @@ use crate::objects::{condition, locks, object_lock};
 use crate::placement::reencode::layout_checks::{self, ClassChange};
 use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
-use crate::regions::{StoredBytes, Turn, copying};
+use crate::regions::{CopyPriority, StoredBytes, copying};
 use crate::snapshots::undo_log;
 use crate::sql::{CountHandle, Counts, Reads, Row, Statement, Tx, Writes, values};
 
@@ -279,7 +279,7 @@ impl CopyObject {
         if source_row.bucket != bucket.id {
             writes.push(layout_checks::check_copied(source, bucket));
         }
-        writes.extend(copy_plan.stored(&taken, Turn::Written, tx.now_ms()));
+        writes.extend(copy_plan.stored(&taken, CopyPriority::Written, tx.now_ms()));
         let mut changed = write::replace(tx, writing, current, &new, writes).await?;
         sharing.check(&mut changed)?;
         Ok(published(

@@ -32,7 +32,7 @@ use crate::objects::{locks, object_lock};
 use crate::placement::reencode::layout_checks;
 use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
-use crate::regions::{StoredBytes, Turn};
+use crate::regions::{CopyPriority, StoredBytes};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 
@@ -163,7 +163,7 @@ impl RenameObject {
         if policy.is_some_and(|policy| !policy.treats_alike(&self.source_key, &self.key)) {
             writes.push(layout_checks::check_version(&source.uid));
         }
-        writes.extend(copy_plan.stored(&bytes, Turn::Written, tx.now_ms()));
+        writes.extend(copy_plan.stored(&bytes, CopyPriority::Written, tx.now_ms()));
         let mut changed = creation.after(cut).send(tx, writes).await?;
         deletion.after(cut).send(tx, Writes::new()).await?;
         sharing.check(&mut changed)

@@ -22,7 +22,7 @@ use super::placements::{self, PackedBlob};
 use super::{BLOB, blob_list, cursor_columns, listed_fragment, read_fragment, strays};
 use crate::error::{MetadataError, Result};
 use crate::model::{Debt, DebtKind};
-use crate::repair::OwedFragment;
+use crate::repair::FragmentDebt;
 use crate::sql::Column::{Bytes, Number, Text};
 use crate::sql::{Dialect, ListSql, Row, Statement, Tx, list, values};
 
@@ -30,7 +30,7 @@ use crate::sql::{Dialect, ListSql, Row, Statement, Tx, list, values};
 pub(crate) type NumberedDebt = (Debt, u32);
 
 /// A blob and its fragments with debts, each with the number of its intended drive.
-pub(crate) type NumberedBlobDebts = (PackedBlob, Vec<(OwedFragment, u32)>);
+pub(crate) type NumberedBlobDebts = (PackedBlob, Vec<(FragmentDebt, u32)>);
 
 const fn kind_text(kind: DebtKind) -> &'static str {
     match kind {
@@ -277,7 +277,7 @@ pub(crate) async fn blobs_with_debts(
     let mut found: Vec<NumberedBlobDebts> = Vec::new();
     for row in &rows {
         let blob = row.blob(0)?;
-        let fragment = OwedFragment {
+        let fragment = FragmentDebt {
             index: FragmentIndex(row.small(5)?),
             meant: None,
             kind: kind(&row.text(7)?)?,

@@ -52,7 +52,7 @@ pub struct BeginMove {
 
 /// The result of a [`BeginMove`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Begun {
+pub enum BeginOutcome {
     /// The caller may write fragments of this generation, only to the reserved drives.
     Generation(Generation),
     /// The blob is no longer live, or its placement has changed.

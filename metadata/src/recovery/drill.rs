@@ -202,8 +202,8 @@ impl Drill {
         space: DrillSpace,
     ) -> Result<Self, DrillError> {
         let source: Box<dyn Source> = match journal {
-            DrillJournal::Sqlite(shelves) => {
-                Box::new(journal::drill::SqliteSource::new(metadata.clone(), shelves).await?)
+            DrillJournal::Sqlite(file_stores) => {
+                Box::new(journal::drill::SqliteSource::new(metadata.clone(), file_stores).await?)
             }
             DrillJournal::Postgres(store, drives) => Box::new(
                 row_journal::drill::PostgresSource::new(metadata.clone(), store, drives).await?,

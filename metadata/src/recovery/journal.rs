@@ -54,7 +54,7 @@ use uuid::Uuid;
 use crate::sql::embedded::Embedded;
 
 pub(crate) use capture::{Capture, Savepoint};
-pub use check::{CheckGuard, CheckPace, JournalCheck, check};
+pub use check::{CheckGuard, CheckThrottle, JournalCheck, check};
 pub use end::end;
 pub(crate) use manager::JournalManager;
 pub use quorum::JournalSize;
@@ -74,7 +74,7 @@ pub struct JournalConfig {
     pub size: JournalSize,
     /// Returns the file store of each drive in the cluster, whatever the drive's state. It is
     /// called repeatedly, because drives are added and removed.
-    pub shelves: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
+    pub file_stores: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
     /// Minimum number of record bytes before a new image is started.
     pub rebase_bytes: u64,
     /// The interval between checking one holder's files for damage and checking the next holder's.
@@ -91,16 +91,16 @@ impl JournalConfig {
 
 /// Returns the number of drives that must record the journal's end, so that it cannot be restored
 /// from the others. Blocks on the disks.
-pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn FileStore>]) -> usize {
-    let (survey, drives) = (survey::Survey::take(shelves), shelves.iter());
+pub fn notices_needed(size: &JournalSize, file_stores: &[Arc<dyn FileStore>]) -> usize {
+    let (survey, drives) = (survey::Survey::take(file_stores), file_stores.iter());
     let notice = survey.newest_notice().filter(|it| !it.is_end());
     let drives = drives.map(|file_store| file_store.drive()).collect();
     size.inherited(drives, notice).notices
 }
 
 /// Returns the newest epoch recorded on any drive, or 0 if there is none. Blocks on the disks.
-pub fn newest_epoch(shelves: &[Arc<dyn FileStore>]) -> u64 {
-    survey::Survey::take(shelves).newest().0
+pub fn newest_epoch(file_stores: &[Arc<dyn FileStore>]) -> u64 {
+    survey::Survey::take(file_stores).newest().0
 }
 
 /// A point in the metadata's history.

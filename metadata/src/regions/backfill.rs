@@ -20,7 +20,7 @@ use crate::objects::lookup::versions::stored_after;
 use crate::regions::copying::table::Policies;
 use crate::regions::demand::table::has_full_copy;
 use crate::regions::destinations::{Candidate, may_copy_to};
-use crate::regions::{StoredBytes, Turn, classes, copying};
+use crate::regions::{CopyPriority, StoredBytes, classes, copying};
 use crate::sql::{Row, Tx, values};
 
 /// Restarts the scans of all buckets.
@@ -37,7 +37,7 @@ pub(crate) async fn restart_without_safe_points(tx: &mut Tx<'_>) -> Result<()> {
 }
 
 /// Restarts the scans of one bucket.
-pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<()> {
+pub(crate) async fn restart_for_bucket(tx: &mut Tx<'_>, bucket: &str) -> Result<()> {
     tx.execute(
         "DELETE FROM region_searches WHERE bucket_id IN \
          (SELECT bucket_id FROM buckets WHERE name = $1)",
@@ -209,6 +209,6 @@ async fn queue_copies(
         tx.execute_statement(&classes::record(bucket.id, class))
             .await?;
     }
-    copying::table::queue_all(tx, &debts, Turn::Older).await?;
+    copying::table::queue_all(tx, &debts, CopyPriority::Older).await?;
     Ok(found_bytes)
 }

@@ -59,7 +59,7 @@ impl Apply for SetReplicationRules {
             return Ok(());
         }
         store(tx, &bucket).await?;
-        backfill::begin_anew_in(tx, &bucket.name).await
+        backfill::restart_for_bucket(tx, &bucket.name).await
     }
 }
 

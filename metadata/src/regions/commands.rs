@@ -20,7 +20,7 @@ use crate::objects::locks;
 use crate::placement::{blob_list, blobs};
 use crate::regions::copying::table::CopyPlan;
 use crate::regions::copying::{self, attempts};
-use crate::regions::{StoredBytes, Turn, demand};
+use crate::regions::{CopyPriority, StoredBytes, demand};
 use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 
@@ -76,13 +76,17 @@ impl Apply for QueueAwaitedCopies {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        copying::table::queue_all(tx, &self.0, Turn::Awaited).await
+        copying::table::queue_all(tx, &self.0, CopyPriority::Awaited).await
     }
 }
 
 /// Cancels a pending copy of a blob if the region no longer needs it. A stored copy on demand is
 /// promoted if a bucket needs it, and a pending one is cancelled.
-pub(crate) async fn forget_owed(tx: &mut Tx<'_>, blob: BlobId, region: Region) -> Result<()> {
+pub(crate) async fn cancel_pending_copy(
+    tx: &mut Tx<'_>,
+    blob: BlobId,
+    region: Region,
+) -> Result<()> {
     let (blob, region) = (&blob, &region);
     let listed = blob_list(&[*blob])?;
     let mut statements = vec![locks::exclusive_blob(blob), blobs::locked_state(blob)];
@@ -107,7 +111,7 @@ impl Apply for CancelUnwantedCopies {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>> {
         tx.fetch_in_turn(&[locks::Lock::policy(&self.policy).share()])
             .await?;
-        copying::table::forget_unwanted(tx, &self.region, self.after, AT_ONCE).await
+        copying::table::cancel_unwanted_copies(tx, &self.region, self.after, AT_ONCE).await
     }
 }
 
@@ -115,7 +119,7 @@ impl Apply for CancelUnwantedCopies {
 const AT_ONCE: usize = 500;
 
 /// Records which buckets need a backfill scan for a region.
-pub(crate) async fn note_searches(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+pub(crate) async fn register_backfills(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     restart_backfills_after_upgrade(tx).await?;
     backfill::register_scans(tx, &region).await
 }
@@ -144,7 +148,7 @@ async fn is_due_once(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
 
 /// Advances a region's backfill scan by up to `limit` versions. Returns the scanned bucket, if a
 /// scan was pending.
-pub(crate) async fn search_on(
+pub(crate) async fn continue_backfill(
     tx: &mut Tx<'_>,
     region: Region,
     limit: usize,

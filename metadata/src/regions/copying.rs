@@ -17,38 +17,38 @@ use holdfast_types::{BlobId, BlobLocation};
 
 use crate::model::{BucketId, StoredChecksum};
 use crate::placement::reencode::BlobOwners;
-use crate::regions::Turn;
+use crate::regions::CopyPriority;
 
 /// Returns the id under which the parts of a bucket's open uploads are queued. No bucket has this
 /// id.
-pub const fn early_queue(bucket: BucketId) -> BucketId {
+pub const fn upload_parts_queue(bucket: BucketId) -> BucketId {
     BucketId(-bucket.0)
 }
 
-/// Whether `queue` is an id from [`early_queue`].
-pub const fn is_early_queue(queue: BucketId) -> bool {
+/// Whether `queue` is an id from [`upload_parts_queue`].
+pub const fn is_upload_parts_queue(queue: BucketId) -> bool {
     queue.0 < 0
 }
 
 /// Identifies a region's queue of pending copies for one bucket and priority. It is ordered oldest
 /// first.
-pub type OwedList = (BucketId, Turn);
+pub type CopyQueueId = (BucketId, CopyPriority);
 
-/// A position in an [`OwedList`]: the time since which a blob is pending, and its id.
-pub type OwedCursor = (u64, BlobId);
+/// A position in an [`CopyQueueId`]: the time since which a blob is pending, and its id.
+pub type CopyQueueCursor = (u64, BlobId);
 
 /// A request for a page of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OwedPage {
+pub struct CopyPageRequest {
     /// The queue.
-    pub list: OwedList,
+    pub list: CopyQueueId,
     /// The cursor, or `None` to start at the beginning.
-    pub after: Option<OwedCursor>,
+    pub after: Option<CopyQueueCursor>,
 }
 
 /// A pending copy of a blob to a region. Workers send it to each other as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct OwedCopy {
+pub struct QueuedCopy {
     /// The blob.
     pub blob: BlobId,
     /// Its length in bytes.
@@ -76,9 +76,9 @@ pub struct OwedCopy {
     pub places: Vec<BlobLocation>,
 }
 
-impl OwedCopy {
+impl QueuedCopy {
     /// Returns the copy's position in its queue.
-    pub const fn cursor(&self) -> OwedCursor {
+    pub const fn cursor(&self) -> CopyQueueCursor {
         (self.since_ms, self.blob)
     }
 }

@@ -20,7 +20,7 @@ use crate::error::Result;
 use crate::regions::copying::table::Policies;
 use crate::regions::queries::region;
 use crate::regions::{
-    Backfill, Lag, Lags, MOST_LOST_COUNTED, MissedObjective, Unsearched, objectives,
+    Backfill, Lag, Lags, MAX_LOST_COUNTED, MissedObjective, Unsearched, objectives,
 };
 use crate::sql::{Dialect, Row, Tx, values};
 
@@ -80,7 +80,7 @@ pub async fn count_lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
             "LATERAL (SELECT * FROM slices WHERE slices.blob_id = lost_blobs.blob_id OFFSET 0) AS slices"
         ),
     };
-    tx.number_or_zero(sql, values![MOST_LOST_COUNTED]).await
+    tx.number_or_zero(sql, values![MAX_LOST_COUNTED]).await
 }
 
 /// Builds the backlog. Copies that are damaged beyond their parity count as missing since they were

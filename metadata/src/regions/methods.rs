@@ -13,15 +13,16 @@ use crate::buckets::commands::confine;
 use crate::cluster::drives::DriveDuty;
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
-use crate::model::{BucketId, MOST_COUNTED};
+use crate::model::{BucketId, MAX_COUNTED_ROWS};
 use crate::regions::commands::{
-    CancelUnwantedCopies, QueueAwaitedCopies, forget_owed, note_searches, search_on,
+    CancelUnwantedCopies, QueueAwaitedCopies, cancel_pending_copy, continue_backfill,
+    register_backfills,
 };
 use crate::regions::copying::table::CopyPlan;
 use crate::regions::fallbacks::commands::review_fallback;
 use crate::regions::forget_region::{await_publishers, forget_region};
 use crate::regions::{
-    CommitRequirement, Forgotten, Lags, OnlyThere, PendingCursor, PendingVersion, fallbacks, lag,
+    CommitRequirement, ExposedPage, Forgotten, Lags, PendingCursor, PendingVersion, fallbacks, lag,
 };
 
 /// Regions. All of these methods fail with `Unavailable` or `Database` if the database cannot be
@@ -66,7 +67,7 @@ impl Metadata {
 
     /// Queues copies to other regions for bytes that do not belong to a version yet.
     #[boxed]
-    pub async fn owe_early(
+    pub async fn queue_awaited_copies(
         &self,
         bucket: BucketId,
         requirements: &[CommitRequirement],
@@ -90,9 +91,9 @@ impl Metadata {
     /// Removes a blob's pending copy to this region if the region no longer needs the blob, already
     /// has it, or no region has it. The command checks these conditions itself.
     #[boxed]
-    pub async fn forget_owed(&self, blob: BlobId) -> Result<()> {
+    pub async fn cancel_pending_copy(&self, blob: BlobId) -> Result<()> {
         let region = self.inner.region.clone();
-        run_command!(self, forget_owed(blob, region))
+        run_command!(self, cancel_pending_copy(blob, region))
     }
 
     /// Removes the pending copies that a policy queued for a region which it no longer names.
@@ -100,7 +101,7 @@ impl Metadata {
     /// # Errors
     /// Some copies may remain, and the call is safe to repeat.
     #[boxed]
-    pub async fn forget_unwanted(&self, policy: &str, region: &Region) -> Result<()> {
+    pub async fn cancel_unwanted_copies(&self, policy: &str, region: &Region) -> Result<()> {
         let mut after = None;
         loop {
             let forget = CancelUnwantedCopies {
@@ -115,11 +116,11 @@ impl Metadata {
         }
     }
 
-    /// Returns the replication backlog of all regions. It reads up to about [`MOST_COUNTED`] rows,
+    /// Returns the replication backlog of all regions. It reads up to about [`MAX_COUNTED_ROWS`] rows,
     /// so it is meant for operators and metrics, not for requests.
     #[boxed]
     pub async fn lags(&self) -> Result<Lags> {
-        self.lags_up_to(MOST_COUNTED).await
+        self.lags_up_to(MAX_COUNTED_ROWS).await
     }
 
     /// Like `lags`, but reads up to about `limit` rows.
@@ -269,7 +270,7 @@ impl Metadata {
         region: &Region,
         bucket: BucketId,
         after: Option<(Vec<u8>, u64)>,
-    ) -> Result<OnlyThere> {
+    ) -> Result<ExposedPage> {
         let after = after.unwrap_or_default();
         run_query!(
             self.reader,
@@ -280,17 +281,17 @@ impl Metadata {
     /// Records which buckets need a backfill to this region. Call it again after some seconds,
     /// because a backfill begins only at the second call.
     #[boxed]
-    pub async fn note_searches(&self) -> Result<()> {
+    pub async fn register_backfills(&self) -> Result<()> {
         let region = &self.inner.region;
-        run_command!(self, note_searches(region))
+        run_command!(self, register_backfills(region))
     }
 
     /// Continues a backfill: scans `limit` more versions of a bucket, and queues copies of the
     /// bytes that this region lacks. Returns the bucket, or `None` if no backfill is pending now.
     #[boxed]
-    pub async fn search_on(&self, limit: usize) -> Result<Option<BucketId>> {
+    pub async fn continue_backfill(&self, limit: usize) -> Result<Option<BucketId>> {
         let region = self.inner.region.clone();
-        run_command!(self, search_on(region, limit))
+        run_command!(self, continue_backfill(region, limit))
     }
 }
 

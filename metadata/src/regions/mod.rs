@@ -30,7 +30,7 @@ pub mod pins;
 pub(crate) mod queries;
 pub(crate) mod replication_status;
 
-pub use holdfast_model::regions::{Backfill, MOST_LOST_COUNTED, MissedObjective, Outage};
+pub use holdfast_model::regions::{Backfill, MAX_LOST_COUNTED, MissedObjective, Outage};
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement, Region};
 use uuid::Uuid;
 
@@ -62,7 +62,7 @@ pub struct ExposedVersion {
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
-pub enum Turn {
+pub enum CopyPriority {
     /// A request is waiting for the copy.
     Awaited,
     /// An acknowledged write.
@@ -72,7 +72,7 @@ pub enum Turn {
     Older,
 }
 
-impl Turn {
+impl CopyPriority {
     /// All priorities, highest first.
     pub const ALL: [Self; 3] = [Self::Awaited, Self::Written, Self::Older];
 
@@ -134,7 +134,7 @@ pub struct CommitRequirement {
 
 impl CommitRequirement {
     /// Whether the requirement is met if `holders` have all the bytes.
-    pub fn is_kept_by(&self, holders: &[Region]) -> bool {
+    pub fn is_met_by(&self, holders: &[Region]) -> bool {
         self.regions
             .iter()
             .filter(|it| holders.contains(it))
@@ -198,7 +198,7 @@ pub struct Lags {
     pub damaged: std::collections::BTreeSet<(Region, String)>,
     /// The regions and buckets that have ever missed an objective.
     pub missed: Vec<MissedObjective>,
-    /// Number of versions lost with forgotten regions, up to [`MOST_LOST_COUNTED`].
+    /// Number of versions lost with forgotten regions, up to [`MAX_LOST_COUNTED`].
     pub lost_versions: u64,
 }
 
@@ -239,7 +239,7 @@ pub struct Forgotten {
 
 /// One page of a scan for the versions that would be lost with a region.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OnlyThere {
+pub struct ExposedPage {
     /// Number of versions examined.
     pub looked_at: u64,
     /// The versions with bytes that no other region has.

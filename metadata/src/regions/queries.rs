@@ -16,7 +16,7 @@ use crate::placement::blob_list;
 use crate::placement::placements::{self, PackedBlob};
 use crate::regions::intact::{is_damaged_copy, is_held, is_readable, protects};
 use crate::regions::{
-    CommitRequirement, ExposedVersion, KnownRegion, OnlyThere, PendingCursor, PendingVersion,
+    CommitRequirement, ExposedPage, ExposedVersion, KnownRegion, PendingCursor, PendingVersion,
     StoredBytes, StoredVersion, copying,
 };
 use crate::snapshots::kept::is_for_points;
@@ -305,7 +305,7 @@ pub(crate) async fn only_in(
     bucket: BucketId,
     after: &(Vec<u8>, u64),
     limit: usize,
-) -> Result<OnlyThere> {
+) -> Result<ExposedPage> {
     let rows = tx
         .fetch(
             concat!(
@@ -337,7 +337,7 @@ pub(crate) async fn only_in(
         }
     }
     let last = rows.last().filter(|_| rows.len() == limit);
-    Ok(OnlyThere {
+    Ok(ExposedPage {
         looked_at: rows.len() as u64,
         versions,
         next: last

@@ -21,7 +21,7 @@ pub struct FoundFragment {
 /// Classifies a found fragment. A fragment that is not needed is recorded as a stray, which starts
 /// its quarantine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NoteFound {
+pub struct ClassifyFragment {
     /// The fragment. If its blob is unknown, the blob's id is condemned (barred from ever being
     /// published), so the fragment must be older than the longest possible publish.
     pub found: FoundFragment,
@@ -33,7 +33,7 @@ pub struct NoteFound {
 
 /// The classification of a found fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FoundVerdict {
+pub enum FragmentClass {
     /// The fragment belongs on this drive: it was published or moved there in the meantime, or its
     /// sweep is running.
     Placed,

@@ -15,16 +15,16 @@ use holdfast_types::{BlobId, DriveId, FragmentId};
 use crate::cleanup;
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
-use crate::model::MOST_COUNTED;
+use crate::model::MAX_COUNTED_ROWS;
 use crate::placement::strays::deletion::CheckStrays;
 use crate::placement::{debts, strays};
 use crate::repair::commands::ReserveAll;
 use crate::repair::{
-    OldCopies, OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray,
-    StrayPage, StrayVerdict,
+    BlobWithDebts, FragmentDebt, OldCopies, Reservation, ReserveTargets, SettleDebts, Settlement,
+    Stray, StrayDecision, StrayPage,
 };
 
-/// Minimum number of debts in a page of [`Metadata::owed_page`]. This is two placements of the
+/// Minimum number of debts in a page of [`Metadata::debt_page`]. This is two placements of the
 /// widest layout, so a page always holds at least one complete blob.
 const MIN_DEBT_ROWS: usize = 96;
 
@@ -33,7 +33,11 @@ impl Metadata {
     /// Returns the live blobs after `after` whose newest placement in this region has debts, in id
     /// order. A page has at most about `limit` debts.
     #[boxed]
-    pub async fn owed_page(&self, after: Option<BlobId>, limit: usize) -> Result<Vec<OwedBlob>> {
+    pub async fn debt_page(
+        &self,
+        after: Option<BlobId>,
+        limit: usize,
+    ) -> Result<Vec<BlobWithDebts>> {
         let limit = limit.clamp(MIN_DEBT_ROWS, MAX_ROWS);
         let numbered = run_query!(
             self.reader,
@@ -44,12 +48,12 @@ impl Metadata {
                 .iter()
                 .map(|(blob, fragments)| {
                     let fragments = fragments.iter().map(|(fragment, intended)| {
-                        Ok(OwedFragment {
+                        Ok(FragmentDebt {
                             meant: numbers.drive(*intended)?,
                             ..*fragment
                         })
                     });
-                    Ok(OwedBlob {
+                    Ok(BlobWithDebts {
                         blob: unpack_blob(numbers, blob)?,
                         owed: fragments.collect::<std::result::Result<_, _>>()?,
                     })
@@ -131,10 +135,10 @@ impl Metadata {
         )
     }
 
-    /// The old copies on the drives of all regions. It reads about [`MOST_COUNTED`] rows at most.
+    /// The old copies on the drives of all regions. It reads about [`MAX_COUNTED_ROWS`] rows at most.
     #[boxed]
     pub async fn old_copies(&self) -> Result<HashMap<DriveId, OldCopies>> {
-        let numbered = run_query!(self.reader, strays::old_copies(MOST_COUNTED))?;
+        let numbered = run_query!(self.reader, strays::old_copies(MAX_COUNTED_ROWS))?;
         self.named(|numbers| {
             let mut all = HashMap::new();
             for &(number, copies) in &numbered {
@@ -165,23 +169,23 @@ impl Metadata {
 
     /// Decides whether a stray may be deleted. `Doomed` is permanent.
     #[boxed]
-    pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
-        let decisions = self.judge_strays(stray.drive, None, vec![stray.fragment], 0);
-        Ok(decisions.await?.pop().unwrap_or(StrayVerdict::Kept))
+    pub async fn check_stray(&self, stray: Stray) -> Result<StrayDecision> {
+        let decisions = self.check_strays(stray.drive, None, vec![stray.fragment], 0);
+        Ok(decisions.await?.pop().unwrap_or(StrayDecision::Kept))
     }
 
-    /// Like `judge_stray`, for several strays of a drive whose mark was just read. The results are
+    /// Like `check_stray`, for several strays of a drive whose mark was just read. The results are
     /// in the same order. All strays are kept if this database has not issued the mark, so nothing
     /// is deleted before a rollback is detected. Old copies may be deleted `sooner_ms` before their
     /// grace period ends.
     #[boxed]
-    pub async fn judge_strays(
+    pub async fn check_strays(
         &self,
         drive: DriveId,
         mark: Option<Mark>,
         fragments: Vec<FragmentId>,
         sooner_ms: i64,
-    ) -> Result<Vec<StrayVerdict>> {
+    ) -> Result<Vec<StrayDecision>> {
         self.number_drives(std::iter::once(Some(drive))).await?;
         self.run(CheckStrays {
             drive,

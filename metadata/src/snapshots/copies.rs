@@ -26,7 +26,7 @@ use crate::regions::copying::table::Policies;
 use crate::regions::destinations::{Candidate, Destination};
 use crate::regions::intact::is_complete;
 use crate::regions::queries::region;
-use crate::regions::{StoredBytes, Turn, copying};
+use crate::regions::{CopyPriority, StoredBytes, copying};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
 const OBJECTS_AT_ONCE: usize = 200;
@@ -210,7 +210,7 @@ pub(super) async fn queue(
         }];
         debts.push((copy_plan, StoredBytes::Version(object.uid)));
     }
-    copying::table::queue_all(tx, &debts, Turn::Older).await
+    copying::table::queue_all(tx, &debts, CopyPriority::Older).await
 }
 
 #[boxed]

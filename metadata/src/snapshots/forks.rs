@@ -28,7 +28,7 @@ use crate::objects::versions::{KeyChange, Kind, slices};
 use crate::objects::{locks, protection};
 use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
-use crate::regions::{StoredBytes, Turn};
+use crate::regions::{CopyPriority, StoredBytes};
 use crate::sql::{Row, Tx, Writes, values};
 
 /// Number of objects that one transaction copies or deletes.
@@ -231,7 +231,7 @@ async fn copy_in(
     let bytes = StoredBytes::Version(object.uid);
     let mut writes = Writes::new();
     writes.extend(slices::copy(&object.uid, &new.uid));
-    writes.extend(copy_plan.stored(&bytes, Turn::Older, tx.now_ms()));
+    writes.extend(copy_plan.stored(&bytes, CopyPriority::Older, tx.now_ms()));
     let change = KeyChange::new(tx, writing, Kind::Inherit(&new), Disposal::Now)?;
     change.run(tx, writes).await.map(drop)
 }

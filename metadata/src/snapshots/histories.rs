@@ -12,7 +12,9 @@ use holdfast_macros::boxed;
 
 use holdfast_model::history::settings::check_lock_end;
 
-use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named, safe_points};
+use super::{
+    History, HistoryError, HistorySettings, KeptVersions, cuts, feed, forks, named, safe_points,
+};
 use crate::buckets;
 use crate::buckets::mode::{BucketMode, Capability, HistoryMode};
 use crate::engine::apply::{Apply, json};
@@ -35,9 +37,9 @@ pub(crate) struct HistoryRow {
     pub(super) schedule_due_ms: Option<u64>,
     pub(super) review_due_ms: Option<u64>,
     /// The removed versions that only history holds.
-    pub(super) kept: Kept,
+    pub(super) kept: KeptVersions,
     /// Versions that only safe points hold. They count towards no limit.
-    pub(super) kept_for_points: Kept,
+    pub(super) kept_for_points: KeptVersions,
 }
 
 macro_rules! select_row {
@@ -110,11 +112,11 @@ impl HistoryRow {
             window_cut: row.optional_number(5)?,
             schedule_due_ms: row.optional_number(6)?,
             review_due_ms: row.optional_number(7)?,
-            kept: Kept {
+            kept: KeptVersions {
                 versions: row.number(8)?,
                 bytes: row.number(9)?,
             },
-            kept_for_points: Kept {
+            kept_for_points: KeptVersions {
                 versions: row.number(10)?,
                 bytes: row.number(11)?,
             },
@@ -331,7 +333,7 @@ pub(crate) async fn states(
             last_cut_ms: Some(row.number(2)?).filter(|it| *it > 0),
             has_uncut_changes: row.truth(8)?,
             snapshots: row.number(7)?,
-            kept: Kept {
+            kept: KeptVersions {
                 versions: row.number(3)?,
                 bytes: row.number(4)?,
             },

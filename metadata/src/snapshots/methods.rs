@@ -20,8 +20,8 @@ use crate::snapshots::cuts::{self, Confirm, Cut};
 use crate::snapshots::histories::{self, SetHistory, SwitchOn};
 use crate::snapshots::named::{self, DeleteSnapshots};
 use crate::snapshots::{
-    DiffCursor, History, HistoryError, HistorySettings, Kept, NewSnapshot, Snapshot, SnapshotName,
-    prune, take,
+    DiffCursor, History, HistoryError, HistorySettings, KeptVersions, NewSnapshot, Snapshot,
+    SnapshotName, prune, take,
 };
 
 /// How long to wait for running writes. The database terminates a transaction that is idle for 30
@@ -151,10 +151,10 @@ impl Metadata {
         &self,
         bucket: &Bucket,
         names: Vec<SnapshotName>,
-    ) -> Result<Kept> {
+    ) -> Result<KeptVersions> {
         let names = distinct(names)?;
         let dropping = run_query!(self.snapshot, prune::cuts_of(bucket, &names))?;
-        let mut all = Kept::default();
+        let mut all = KeptVersions::default();
         for &(cut, until) in &dropping {
             let mut next = Some(DiffCursor::before(cut));
             while let Some(after) = next {
@@ -163,7 +163,7 @@ impl Metadata {
                     self.reader,
                     prune::freed(bucket.id, &dropping, &after, until)
                 )?;
-                all = Kept {
+                all = KeptVersions {
                     versions: all.versions + page.versions,
                     bytes: all.bytes + page.bytes,
                 };

@@ -40,7 +40,7 @@ pub use holdfast_model::history::point::{Point, SnapshotName};
 pub use holdfast_model::history::settings::{HistorySettings, Schedule};
 pub use holdfast_model::history::snapshot::{Snapshot, SnapshotCopy};
 pub use model::{
-    DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, Kept, NewSnapshot, Restore,
+    DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, KeptVersions, NewSnapshot, Restore,
     RestoreRequest, RestoreState, SkippedKey,
 };
 pub use restore::loses_encryption;

@@ -17,7 +17,7 @@ use crate::model::{Origin, Version};
 
 /// The versions that only history keeps. Versions that share bytes are each counted in full.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct KeptVersions {
     /// Number of versions.
     pub versions: u64,
     /// Sum of their sizes.
@@ -41,7 +41,7 @@ pub struct History {
     /// Number of snapshots.
     pub snapshots: u64,
     /// The versions that only history keeps. Lags by a few seconds.
-    pub kept: Kept,
+    pub kept: KeptVersions,
     /// Whether new objects are refused.
     pub is_full: bool,
     /// Whether rows of deleted snapshots, or removed versions, wait for the worker.

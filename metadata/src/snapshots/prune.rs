@@ -12,7 +12,7 @@ use holdfast_macros::boxed;
 
 use super::cuts::{is_point, is_used_by_job, is_users_cut, next_cut};
 use super::histories::HistoryRow;
-use super::{DiffCursor, Kept, SnapshotName, kept, named};
+use super::{DiffCursor, KeptVersions, SnapshotName, kept, named};
 use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::{Bucket, BucketId};
@@ -184,7 +184,7 @@ pub(crate) async fn freed(
     dropping: &[(u64, u64)],
     after: &DiffCursor,
     until: u64,
-) -> Result<(Kept, Option<DiffCursor>)> {
+) -> Result<(KeptVersions, Option<DiffCursor>)> {
     const PAGE: usize = 2000;
     static FREED: ListSql = ListSql::new(
         &[Column::Number("dropped")],
@@ -210,11 +210,11 @@ pub(crate) async fn freed(
     let values = values![&cuts, bucket.0, after.cut, &after.key, until, PAGE];
     let (rows, mut freed) = (
         tx.fetch(FREED.text(tx.dialect()), values).await?,
-        Kept::default(),
+        KeptVersions::default(),
     );
     for row in &rows {
         if let Some(size) = row.optional_number(2)? {
-            freed = Kept {
+            freed = KeptVersions {
                 versions: freed.versions + 1,
                 bytes: freed.bytes + size,
             };

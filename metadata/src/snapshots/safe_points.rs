@@ -13,7 +13,7 @@
 //!   the undo log.
 //! - [`align`] adds and removes rows according to the policies, [`advance`] moves the points
 //!   forward, and [`recover`] uses them after a loss.
-//! - Points never block a command. A command that history would block calls [`give_way`] to drop
+//! - Points never block a command. A command that history would block calls [`drop_unless_user_history`] to drop
 //!   them.
 //!
 //! While a region is offline, the database keeps up to two rows for each changed key.
@@ -35,7 +35,7 @@ use self::recover::Losses;
 use super::cuts::{Cut, is_point};
 use super::histories::{self, HistoryRow, request_review};
 use super::named::{self, NewSnapshotRow};
-use super::{HistoryError, Kept, SnapshotName};
+use super::{HistoryError, KeptVersions, SnapshotName};
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::regions::queries::region;
@@ -74,7 +74,7 @@ pub struct SafePoint {
     /// When the point was dropped for lack of space, if it was.
     pub dropped_ms: Option<u64>,
     /// The removed versions that only the bucket's points hold, in all regions together.
-    pub kept: Kept,
+    pub kept: KeptVersions,
     /// Number of undo log rows since the point, up to [`SafePoint::MAX_CHANGES_COUNTED`].
     pub changes: u64,
     /// How many of the point's objects were lost with a region.
@@ -153,7 +153,7 @@ fn read(row: &Row, losses: &Losses) -> Result<SafePoint> {
             .and_then(|it| it.waits_for),
         is_outdated: row.truth(7)?,
         dropped_ms: row.optional_number(8)?,
-        kept: Kept {
+        kept: KeptVersions {
             versions: row.number(9)?,
             bytes: row.number(10)?,
         },
@@ -245,7 +245,7 @@ pub(crate) async fn drop_all(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
 
 /// Drops a bucket's points if it has no other history. Returns false if it has other history. The
 /// caller holds the bucket's lock exclusively.
-pub(crate) async fn give_way(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+pub(crate) async fn drop_unless_user_history(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     if HistoryRow::lock(tx, bucket).await?.is_none() {
         return Ok(true);
     }

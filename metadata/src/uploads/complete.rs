@@ -32,7 +32,7 @@ use crate::objects::versions::write::{self, NewVersion};
 use crate::objects::{condition, locks, object_lock};
 use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
-use crate::regions::{StoredBytes, Turn};
+use crate::regions::{CopyPriority, StoredBytes};
 use crate::sql::{Reads, Row, Statement, Tx, Writes, values};
 use crate::uploads::release::{self, KeyOrigin};
 
@@ -132,7 +132,7 @@ impl Apply for CompleteUpload {
         let taken = StoredBytes::Upload(self.upload);
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
-        writes.extend(copy_plan.stored(&taken, Turn::Written, tx.now_ms()));
+        writes.extend(copy_plan.stored(&taken, CopyPriority::Written, tx.now_ms()));
         writes.extend(self.hand_over(&uid, &outcome, tx.now_ms()));
         let mut changed = write::replace(tx, writing, current, &new, writes).await?;
         recorded.check(&mut changed)?;

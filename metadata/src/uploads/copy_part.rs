@@ -20,7 +20,7 @@ use crate::objects::outcomes::Recorded;
 use crate::objects::publish::count_if_complete;
 use crate::objects::versions::slices::{overlap, overlap_len, take_references};
 use crate::placement::reencode::layout_checks::{check_slices, has_class, has_other_policy};
-use crate::regions::{StoredBytes, Turn, copying};
+use crate::regions::{CopyPriority, StoredBytes, copying};
 use crate::sql::{Statement, Tx, Writes, values};
 use crate::uploads::commands::{insert_part, open_for_part};
 
@@ -78,7 +78,7 @@ impl Apply for CopyPart {
             upload.early_copies(&self.key, part.size),
             StoredBytes::Version(part.uid),
         );
-        copying::table::queue_all(tx, &[early], Turn::Older).await?;
+        copying::table::queue_all(tx, &[early], CopyPriority::Older).await?;
         Ok(part)
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::cluster::lease::{LeaseAnswer, TakeLease};
+use holdfast_metadata::cluster::lease::{LeaseResponse, TakeLease};
 use holdfast_metadata::command::SweepOutcome;
 use holdfast_metadata::recovery::backup::{
     Restore, RestoreError, RestoreInto, Restored, Revocations, restore,
@@ -100,7 +100,7 @@ async fn restored(file: &Path, into: RestoreInto) -> Result<Restored, RestoreErr
         content: std::fs::File::open(file).unwrap(),
         file: file.to_owned(),
         into,
-        shelves: Vec::new(),
+        file_stores: Vec::new(),
         cluster: Some(CLUSTER),
         now_ms: 1,
     })
@@ -247,7 +247,7 @@ fn a_restore_frees_all_leases_and_gives_none_of_the_old_generations() {
             let metadata = opened(format!("sqlite:{}", anew.display())).await;
             assert_eq!(metadata.worker_leases().await.unwrap()[0].left_ms, 0);
             let taken = metadata.take_lease(take(2, 1000)).await.unwrap();
-            let LeaseAnswer::Ours { generation, .. } = taken else {
+            let LeaseResponse::Ours { generation, .. } = taken else {
                 panic!("{taken:?}");
             };
             assert_eq!(generation, (epoch << 32) + epoch);
@@ -271,7 +271,7 @@ fn a_damaged_backup_or_one_of_another_cluster_changes_nothing() {
             content: std::fs::File::open(&file).unwrap(),
             file: file.clone(),
             into: RestoreInto::Sqlite(target.clone()),
-            shelves: Vec::new(),
+            file_stores: Vec::new(),
             cluster: Some(ClusterId::from_bytes([9; 16])),
             now_ms: 1,
         });
@@ -329,7 +329,7 @@ fn f56_what_was_before_a_restore_does_not_come_back() {
             content: std::fs::File::open(&file).unwrap(),
             file,
             into: RestoreInto::Sqlite(store.database()),
-            shelves: store.handles(),
+            file_stores: store.handles(),
             cluster: Some(CLUSTER),
             now_ms: 5,
         });
@@ -370,7 +370,7 @@ fn f56_what_was_before_a_restore_does_not_come_back() {
         );
         restore_from_drives(
             &store.database(),
-            &store.shelves,
+            &store.file_stores,
             Permission::RestoreFromDrives,
         )
         .await

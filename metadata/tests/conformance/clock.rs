@@ -10,7 +10,7 @@ use holdfast_metadata::events::{LogBounds, Webhook, WebhookDetail};
 use holdfast_metadata::model::{
     Bypass, ChangeCursor, LockState, Retention, RetentionMode, VersionId,
 };
-use holdfast_metadata::repair::inventory::{FoundFragment, NoteFound};
+use holdfast_metadata::repair::inventory::{ClassifyFragment, FoundFragment};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, JumpingClock};
 
@@ -79,7 +79,7 @@ async fn fill(world: &World) -> Perishable {
         index: FragmentIndex(0),
     };
     let stray = (world.drives[0], fragment);
-    let note = NoteFound {
+    let note = ClassifyFragment {
         found: FoundFragment {
             drive: stray.0,
             fragment: stray.1.clone(),
@@ -166,7 +166,7 @@ fn all(decayed: &[(&'static str, bool)], expected: bool) {
 async fn a_clock_that_jumps_deletes_nothing_until_it_is_confirmed(world: World) {
     let (world, clock) = with_clock(world, START_MS).await;
     let metadata = &world.metadata;
-    clock.say_synchronised(true);
+    clock.set_synchronised(true);
     metadata.maintain_clock().await.unwrap();
     let things = fill(&world).await;
     let before = metadata.totals().await.unwrap();
@@ -209,7 +209,7 @@ async fn a_restart_at_another_time_deletes_nothing_until_the_system_vouches_for_
 
     // With a synchronised clock, a long downtime does not count as a jump.
     let (world, clock) = with_clock(world, START_MS + 400 * DAY_MS).await;
-    clock.say_synchronised(true);
+    clock.set_synchronised(true);
     let status = world.metadata.maintain_clock().await.unwrap();
     assert_eq!(status.doubt, None);
     all(&decay(&world, &things).await, true);

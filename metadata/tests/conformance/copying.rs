@@ -5,8 +5,8 @@ use std::sync::Arc;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::{Detail, PolicyRegion, StoredChecksum, VersionSelector};
-use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
-use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
+use holdfast_metadata::placement::reencode::{BeginOutcome, SwitchOutcome};
+use holdfast_metadata::regions::copying::{CopyPageRequest, QueuedCopy};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_types::{DriveId, FragmentIndex, Generation, Placement, Region};
 
@@ -34,15 +34,17 @@ pub(crate) async fn open_west(world: &World, watch: &Arc<Watch>) -> Metadata {
         .unwrap()
 }
 
-pub(crate) async fn owed(world: &World, metadata: &Metadata) -> Vec<OwedCopy> {
+pub(crate) async fn owed(world: &World, metadata: &Metadata) -> Vec<QueuedCopy> {
     world.clock.advance_ms(3000);
-    let lists = metadata.owed_lists().await.unwrap().into_iter();
-    let pages: Vec<_> = lists.map(|list| OwedPage { list, after: None }).collect();
+    let lists = metadata.copy_queues().await.unwrap().into_iter();
+    let pages: Vec<_> = lists
+        .map(|list| CopyPageRequest { list, after: None })
+        .collect();
     metadata.owed_copies(&pages, 100).await.unwrap().concat()
 }
 
 /// Builds a request for a two-fragment copy whose first fragment has no drive.
-fn begin(owed: &OwedCopy, drive: DriveId) -> BeginCopy {
+fn begin(owed: &QueuedCopy, drive: DriveId) -> BeginCopy {
     BeginCopy {
         blob: owed.blob,
         len: owed.len,
@@ -51,7 +53,7 @@ fn begin(owed: &OwedCopy, drive: DriveId) -> BeginCopy {
     }
 }
 
-fn settle(owed: &OwedCopy, drive: DriveId) -> SettleCopy {
+fn settle(owed: &QueuedCopy, drive: DriveId) -> SettleCopy {
     SettleCopy {
         blob: owed.blob,
         to: Placement {
@@ -75,13 +77,16 @@ fn a_batch_of_copies_takes_eight_round_trips() {
         watch.reset();
         let all = owed(&world, &metadata).await;
         let begun = metadata.begin_copies(all.iter().map(|it| begin(it, drive)).collect());
-        assert_eq!(begun.await.unwrap(), [Begun::Generation(Generation(1)); 20]);
+        assert_eq!(
+            begun.await.unwrap(),
+            [BeginOutcome::Generation(Generation(1)); 20]
+        );
         let settled = metadata.settle_copies(all.iter().map(|it| settle(it, drive)).collect());
         assert_eq!(settled.await.unwrap(), [SwitchOutcome::Made; 20]);
         assert_eq!(watch.statements().len(), 8);
         let statements = watch.statements().join("; ").split("; ").count();
         assert!(statements < 30, "{statements} statements for 20 copies");
-        assert!(metadata.owed_lists().await.unwrap().is_empty());
+        assert!(metadata.copy_queues().await.unwrap().is_empty());
         assert_eq!(metadata.stray_count().await.unwrap(), 0);
         metadata.close().await;
     });
@@ -108,7 +113,7 @@ fn a_copy_that_is_refused_does_not_fail_its_batch() {
             .unwrap();
         for drive in &world.drives[1..] {
             for stray in metadata.due_strays(*drive, None, 10).await.unwrap() {
-                metadata.judge_stray(stray).await.unwrap();
+                metadata.check_stray(stray).await.unwrap();
             }
         }
         let settles = [0, 1, 3, 2, 2].map(|at| settle(&all[at], world.drives[at]));
@@ -123,7 +128,11 @@ fn a_copy_that_is_refused_does_not_fail_its_batch() {
         let again = metadata.begin_copies(begins.to_vec()).await.unwrap();
         assert_eq!(
             again,
-            [Begun::Gone, Begun::Generation(Generation(2)), Begun::Gone]
+            [
+                BeginOutcome::Gone,
+                BeginOutcome::Generation(Generation(2)),
+                BeginOutcome::Gone
+            ]
         );
         assert_eq!(owed(&world, &metadata).await.len(), 3);
         metadata.close().await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_metadata::command::PutTags;
 use holdfast_metadata::model::{Origin, Policy, PolicyRegion, VersionSelector};
-use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
+use holdfast_metadata::placement::reencode::{BeginOutcome, SwitchOutcome};
 use holdfast_metadata::regions::destinations::{ObjectFilter, ReplicationRule};
 use holdfast_metadata::regions::{Backfill, BeginCopy, Outage, Replication, SettleCopy};
 use holdfast_metadata::snapshots::LaterProtection;
@@ -54,8 +54,8 @@ impl West {
     /// the same server.
     pub(crate) async fn search(&self) {
         for _ in 0..6000 {
-            self.0.note_searches().await.unwrap();
-            while self.0.search_on(2).await.unwrap().is_some() {}
+            self.0.register_backfills().await.unwrap();
+            while self.0.continue_backfill(2).await.unwrap().is_some() {}
             if self.0.lags().await.unwrap().unsearched.is_empty() {
                 return;
             }
@@ -80,7 +80,8 @@ impl West {
             region: west(),
             targets: (0..).map(FragmentIndex).zip(world.drives.clone()).collect(),
         };
-        let Begun::Generation(generation) = self.0.begin_copies(vec![begin]).await.unwrap()[0]
+        let BeginOutcome::Generation(generation) =
+            self.0.begin_copies(vec![begin]).await.unwrap()[0]
         else {
             panic!("{} is not owed", from.blob);
         };
@@ -270,7 +271,7 @@ fn a_rule_covers_existing_objects_only_if_it_says_so_and_its_backfill_shows_prog
         west.search().await;
         world
             .metadata
-            .forget_unwanted("standard", west.0.region())
+            .cancel_unwanted_copies("standard", west.0.region())
             .await
             .unwrap();
         assert_eq!(west.pending().await, ["new"]);
@@ -298,7 +299,7 @@ fn a_rule_covers_existing_objects_only_if_it_says_so_and_its_backfill_shows_prog
         set_rules(&world, Vec::new()).await.unwrap();
         world
             .metadata
-            .forget_unwanted("standard", west.0.region())
+            .cancel_unwanted_copies("standard", west.0.region())
             .await
             .unwrap();
         assert!(west.pending().await.is_empty());
@@ -351,7 +352,7 @@ fn each_minute_with_an_overdue_copy_counts_once_although_nobody_watched() {
         world.metadata.update_policy(alone).await.unwrap();
         world
             .metadata
-            .forget_unwanted("standard", west.0.region())
+            .cancel_unwanted_copies("standard", west.0.region())
             .await
             .unwrap();
         assert!(west.pending().await.is_empty());

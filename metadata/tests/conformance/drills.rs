@@ -47,7 +47,7 @@ struct Lab {
     world: World,
     /// `None` with SQLite.
     chain: Option<Arc<SharedChain>>,
-    shelves: Vec<Arc<FolderStore>>,
+    file_stores: Vec<Arc<FolderStore>>,
 }
 
 impl Lab {
@@ -60,7 +60,7 @@ impl Lab {
     ) -> Result<DrillPass, DrillError> {
         let journal = match self.chain.clone() {
             Some(chain) => DrillJournal::Postgres(chain, vec![DriveId::generate()]),
-            None => DrillJournal::Sqlite(journal::handles(&self.shelves)),
+            None => DrillJournal::Sqlite(journal::handles(&self.file_stores)),
         };
         let space = DrillSpace {
             file: None,
@@ -132,7 +132,7 @@ fn on_postgres() {
         let lab = Lab {
             world,
             chain: Some(Arc::clone(&chain)),
-            shelves: Vec::new(),
+            file_stores: Vec::new(),
         };
         run(
             &mut sql,
@@ -183,17 +183,17 @@ fn on_postgres() {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_sqlite() {
     let folder = Arc::new(tempfile::tempdir().unwrap());
-    let (world, shelves) = (
+    let (world, file_stores) = (
         World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await,
-        journal::shelves(folder.path(), 2),
+        journal::file_stores(folder.path(), 2),
     );
-    let mut config = journal::config(&shelves, 1);
+    let mut config = journal::config(&file_stores, 1);
     config.rebase_bytes = u64::MAX;
     world.metadata.keep_journal(config).await.unwrap();
     let lab = Lab {
         world,
         chain: None,
-        shelves,
+        file_stores,
     };
     lab.assert_passes().await;
     let by_hand = rusqlite::Connection::open(journal::database(folder.path())).unwrap();

@@ -4,12 +4,14 @@
 use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::cluster::drives::{DriveDuty, OrdersChange, PlacedOn, WorkerOrders};
+use holdfast_metadata::cluster::drives::{
+    DriveDuty, PlacedOn, WorkerSettings, WorkerSettingsChange,
+};
 use holdfast_metadata::cluster::membership::Membership;
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
-    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayVerdict,
+    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayDecision,
 };
 use holdfast_types::{
     BlobId, Drive, DriveClass, DriveId, DriveState, FragmentId, FragmentIndex, Generation,
@@ -198,14 +200,14 @@ async fn what_a_write_left_elsewhere_is_a_stray(world: World) {
     world.clock.advance_ms(GARBAGE_GRACE.as_millis() as u64);
     let due = world.metadata.due_strays(late, None, 10).await.unwrap();
     assert_eq!(due.len(), 1);
-    let verdict = world.metadata.judge_stray(due[0].clone()).await.unwrap();
-    assert_eq!(verdict, StrayVerdict::Doomed);
+    let verdict = world.metadata.check_stray(due[0].clone()).await.unwrap();
+    assert_eq!(verdict, StrayDecision::Doomed);
     invariants::check(&world).await;
 }
 
 async fn orders_are_remembered(world: World) {
     assert!(world.metadata.worker_orders().await.unwrap().is_empty());
-    let orders = |name: &str, pace_percent, paused| WorkerOrders {
+    let orders = |name: &str, pace_percent, paused| WorkerSettings {
         name: name.to_owned(),
         pace_percent,
         paused,
@@ -218,12 +220,12 @@ async fn orders_are_remembered(world: World) {
         ("scrub", Some(5), Some(true)),
         ("scrub", Some(7), None),
     ] {
-        let change = OrdersChange {
+        let change = WorkerSettingsChange {
             name: name.to_owned(),
             pace_percent,
             paused,
         };
-        world.metadata.put_worker_orders(change).await.unwrap();
+        world.metadata.put_worker_settings(change).await.unwrap();
     }
     assert_eq!(
         world.metadata.worker_orders().await.unwrap(),

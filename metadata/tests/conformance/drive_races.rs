@@ -14,7 +14,9 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::{CompleteUpload, PutObject, PutPart, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind, Upload};
-use holdfast_metadata::placement::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
+use holdfast_metadata::placement::reencode::{
+    BeginMove, BeginOutcome, SwitchOutcome, SwitchPlacement,
+};
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, Placement};
 use rand::rngs::StdRng;
@@ -164,7 +166,7 @@ async fn reencode_blob(drives: &[DriveId], metadata: &Metadata, scene: &Scene, c
         targets: (0..).map(FragmentIndex).zip(to).collect(),
     };
     cue.wait().await;
-    let Begun::Generation(generation) = metadata.begin_move(begin).await.unwrap() else {
+    let BeginOutcome::Generation(generation) = metadata.begin_move(begin).await.unwrap() else {
         return scene.note_made(false);
     };
     let switch = SwitchPlacement {
@@ -260,7 +262,7 @@ async fn check(world: &World, scene: &Scene, seed: u64) {
         // The worker would scan on its next poll.
         search(&world.metadata, scene, &Cue::none()).await;
     }
-    let owed = world.metadata.owed_page(None, 10_000).await.unwrap();
+    let owed = world.metadata.debt_page(None, 10_000).await.unwrap();
     for Debt { fragment, .. } in wanted_there(&world.metadata, scene).await {
         let is_owed = owed.iter().any(|owed| {
             owed.blob.blob == fragment.blob

@@ -49,7 +49,7 @@ async fn open_far(mut world: World, hook: Arc<dyn StatementHook>) -> World {
 
 pub(crate) async fn until_far(metadata: &Metadata) {
     let began = Instant::now();
-    while !metadata.is_far_and_writes_alone() {
+    while !metadata.should_skip_early_condition_check() {
         assert!(began.elapsed().as_secs() < 60, "no write is buffered");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

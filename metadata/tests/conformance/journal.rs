@@ -192,26 +192,26 @@ impl FileWriter for FolderFile {
 }
 
 /// Creates `count` simulated drives in a test's folder.
-pub(crate) fn shelves(folder: &Path, count: u8) -> Vec<Arc<FolderStore>> {
+pub(crate) fn file_stores(folder: &Path, count: u8) -> Vec<Arc<FolderStore>> {
     (1..=count)
         .map(|number| FolderStore::new(folder, number))
         .collect()
 }
 
-pub(crate) fn config(shelves: &[Arc<FolderStore>], may_lose: usize) -> JournalConfig {
-    let shelves: Vec<Arc<FolderStore>> = shelves.to_vec();
+pub(crate) fn config(file_stores: &[Arc<FolderStore>], may_lose: usize) -> JournalConfig {
+    let file_stores: Vec<Arc<FolderStore>> = file_stores.to_vec();
     JournalConfig {
         cluster: CLUSTER,
         size: JournalSize::of(["copies:1", "copies:2", "2+2"][may_lose].parse().unwrap()),
-        shelves: Arc::new(move || handles(&shelves)),
+        file_stores: Arc::new(move || handles(&file_stores)),
         // Small enough that images are replaced during a test.
         rebase_bytes: 200 << 10,
         check_every: Duration::from_millis(200),
     }
 }
 
-pub(crate) fn handles(shelves: &[Arc<FolderStore>]) -> Vec<Arc<dyn FileStore>> {
-    shelves
+pub(crate) fn handles(file_stores: &[Arc<FolderStore>]) -> Vec<Arc<dyn FileStore>> {
+    file_stores
         .iter()
         .map(|shelf| Arc::new(Handle(Arc::clone(shelf))) as Arc<dyn FileStore>)
         .collect()
@@ -219,12 +219,12 @@ pub(crate) fn handles(shelves: &[Arc<FolderStore>]) -> Vec<Arc<dyn FileStore>> {
 
 pub(crate) async fn restore(
     database: &Path,
-    shelves: &[Arc<FolderStore>],
+    file_stores: &[Arc<FolderStore>],
     permission: Permission,
 ) -> Result<Recovered, RecoverError> {
     recover(Recovery {
         database: database.to_owned(),
-        shelves: handles(shelves),
+        file_stores: handles(file_stores),
         permission,
     })
     .await
@@ -280,7 +280,7 @@ pub(crate) async fn info(metadata: &Metadata) -> ImageInfo {
 
 /// Checks after a test that the journal on the drives matches the database, row by row. Skips tests
 /// that reopened the database without a journal, or changed rows directly.
-pub(crate) async fn check_restorable(folder: &Path, shelves: &[Arc<FolderStore>]) {
+pub(crate) async fn check_restorable(folder: &Path, file_stores: &[Arc<FolderStore>]) {
     let path = database(folder);
     if !path.exists() || folder.join("behind-its-back").exists() {
         return;
@@ -290,7 +290,9 @@ pub(crate) async fn check_restorable(folder: &Path, shelves: &[Arc<FolderStore>]
     row_checks::check(&metadata).await;
     metadata.close().await;
     let anew = folder.join("anew.db");
-    let recovered = restore(&anew, shelves, Permission::Careful).await.unwrap();
+    let recovered = restore(&anew, file_stores, Permission::Careful)
+        .await
+        .unwrap();
     let metadata = open(&anew).await;
     let found = info(&metadata).await;
     row_checks::check(&metadata).await;
@@ -316,7 +318,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 /// A database with a journal on `count` drives, of which `may_lose` may be lost.
 pub(crate) struct Journaled {
     folder: Arc<tempfile::TempDir>,
-    pub(crate) shelves: Vec<Arc<FolderStore>>,
+    pub(crate) file_stores: Vec<Arc<FolderStore>>,
     pub(crate) may_lose: usize,
     pub(crate) world: World,
 }
@@ -325,13 +327,13 @@ impl Journaled {
     pub(crate) async fn new(count: u8, may_lose: usize) -> Self {
         let folder = Arc::new(tempfile::tempdir().unwrap());
         let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
-        let shelves = shelves(folder.path(), count);
-        let config = config(&shelves, may_lose);
+        let file_stores = file_stores(folder.path(), count);
+        let config = config(&file_stores, may_lose);
         world.metadata.keep_journal(config).await.unwrap();
         world.bucket("b").await;
         Self {
             folder,
-            shelves,
+            file_stores,
             may_lose,
             world,
         }
@@ -365,9 +367,9 @@ impl Journaled {
         &mut self,
         permission: Permission,
     ) -> Result<Recovered, RecoverError> {
-        let recovered = restore(&self.database(), &self.shelves, permission).await?;
+        let recovered = restore(&self.database(), &self.file_stores, permission).await?;
         self.world.metadata = open(&self.database()).await;
-        let config = config(&self.shelves, self.may_lose);
+        let config = config(&self.file_stores, self.may_lose);
         self.world.metadata.keep_journal(config).await.unwrap();
         Ok(recovered)
     }
@@ -380,19 +382,19 @@ impl Journaled {
     }
 
     pub(crate) fn handles(&self) -> Vec<Arc<dyn FileStore>> {
-        handles(&self.shelves)
+        handles(&self.file_stores)
     }
 
     /// Returns the drives that currently hold the journal.
     pub(crate) fn holders(&self) -> Vec<Arc<FolderStore>> {
         let holders = self.world.metadata.journal_status().unwrap().holders;
-        let shelves = self.shelves.iter();
-        let of = shelves.filter(|shelf| holders.contains(&shelf.drive));
+        let file_stores = self.file_stores.iter();
+        let of = file_stores.filter(|shelf| holders.contains(&shelf.drive));
         of.cloned().collect()
     }
 
     pub(crate) fn lose_drive(&self, number: usize) {
-        let folder = &self.shelves[number].folder;
+        let folder = &self.file_stores[number].folder;
         fs::remove_dir_all(folder).unwrap();
         fs::create_dir(folder).unwrap();
     }
@@ -482,8 +484,8 @@ fn a_holder_that_fails_is_replaced_and_nothing_is_lost() {
         store.put(1).await;
         let holders = store.world.metadata.journal_status().unwrap().holders;
         let failing = |drive: &DriveId| {
-            let mut shelves = store.shelves.iter();
-            Arc::clone(shelves.find(|shelf| shelf.drive == *drive).unwrap())
+            let mut file_stores = store.file_stores.iter();
+            Arc::clone(file_stores.find(|shelf| shelf.drive == *drive).unwrap())
         };
         let broken = failing(&holders[0]);
         broken.broken.store(true, Ordering::SeqCst);
@@ -502,7 +504,7 @@ fn a_holder_that_fails_is_replaced_and_nothing_is_lost() {
         broken.broken.store(false, Ordering::SeqCst);
         store.lose_database();
         for drive in &holders[1..] {
-            let at = store.shelves.iter().position(|s| s.drive == *drive);
+            let at = store.file_stores.iter().position(|s| s.drive == *drive);
             store.lose_drive(at.unwrap());
         }
         store.start().await.unwrap();
@@ -517,16 +519,20 @@ fn a_stale_drive_alone_is_never_taken_for_the_newest() {
         store.put(1).await;
         let holder = store.world.metadata.journal_status().unwrap().holders[0];
         let stale = store
-            .shelves
+            .file_stores
             .iter()
             .position(|s| s.drive == holder)
             .unwrap();
-        store.shelves[stale].broken.store(true, Ordering::SeqCst);
+        store.file_stores[stale]
+            .broken
+            .store(true, Ordering::SeqCst);
         store.put(2).await;
         store.state(JournalState::Whole).await;
         store.put(3).await;
         store.stop().await;
-        store.shelves[stale].broken.store(false, Ordering::SeqCst);
+        store.file_stores[stale]
+            .broken
+            .store(false, Ordering::SeqCst);
         store.lose_database();
         (0..3)
             .filter(|number| *number != stale)
@@ -545,7 +551,7 @@ fn without_enough_drives_nothing_is_committed_and_reads_go_on() {
         let store = Journaled::new(3, 2).await;
         store.put(1).await;
         store.state(JournalState::Whole).await;
-        for shelf in &store.shelves[1..] {
+        for shelf in &store.file_stores[1..] {
             shelf.broken.store(true, Ordering::SeqCst);
         }
         let put = store.world.put_of("b", "refused", 1, "etag");
@@ -561,7 +567,7 @@ fn without_enough_drives_nothing_is_committed_and_reads_go_on() {
         assert!(store.world.current(&bucket, "key 1").await.is_ok());
         assert!(store.world.current(&bucket, "refused").await.is_err());
         store.state(JournalState::Stopped).await;
-        for shelf in &store.shelves {
+        for shelf in &store.file_stores {
             shelf.broken.store(false, Ordering::SeqCst);
         }
     });
@@ -635,7 +641,11 @@ fn images_replace_the_records_before_them() {
                 let names = shelf.names();
                 names.into_iter().filter(|name| name.starts_with("image"))
             };
-            store.shelves.iter().flat_map(|s| of(s)).collect::<Vec<_>>()
+            store
+                .file_stores
+                .iter()
+                .flat_map(|s| of(s))
+                .collect::<Vec<_>>()
         };
         let first = images();
         while images() == first {
@@ -660,7 +670,7 @@ fn a_commit_that_fails_after_the_journal_has_it_is_done_again() {
             store.stop().await;
             let hook = Arc::new(LostCommit::default());
             store.world = store.world.reopened(hook.clone()).await;
-            let config = config(&store.shelves, store.may_lose);
+            let config = config(&store.file_stores, store.may_lose);
             store.world.metadata.keep_journal(config).await.unwrap();
             hook.lose(loss);
             store.put(1).await;

@@ -79,7 +79,7 @@ fn what_was_done_while_the_database_was_away_stays_in_the_journal() {
         store.stop().await;
         let hook = Arc::new(LostCommit::default());
         store.world = store.world.reopened(hook.clone()).await;
-        let config = config(&store.shelves, store.may_lose);
+        let config = config(&store.file_stores, store.may_lose);
         store.world.metadata.keep_journal(config).await.unwrap();
         hook.lose(Loss::Everything);
         let put = store.world.put_of("b", "unknown", 1, "etag");
@@ -113,7 +113,7 @@ fn a_drive_that_takes_no_image_is_given_up() {
         store.put(1).await;
         store.state(JournalState::Whole).await;
         let holders = store.holders();
-        for shelf in &store.shelves {
+        for shelf in &store.file_stores {
             let holds = holders.iter().any(|holder| Arc::ptr_eq(holder, shelf));
             shelf.no_images.store(!holds, Ordering::SeqCst);
         }

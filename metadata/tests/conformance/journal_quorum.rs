@@ -12,21 +12,23 @@ use super::journal::{FolderStore, Journaled, runtime};
 
 impl Journaled {
     fn id(&self, number: usize) -> DriveId {
-        self.shelves[number].drive
+        self.file_stores[number].drive
     }
 
     fn set_offline(&self, numbers: &[usize], is_away: bool) {
         for number in numbers {
-            self.shelves[*number].away.store(is_away, Ordering::SeqCst);
+            self.file_stores[*number]
+                .away
+                .store(is_away, Ordering::SeqCst);
         }
     }
 
     /// Restarts with one more drive.
     async fn start_with_new_drive(&mut self) {
         self.stop().await;
-        let number = u8::try_from(self.shelves.len()).unwrap() + 1;
+        let number = u8::try_from(self.file_stores.len()).unwrap() + 1;
         let folder = self.database().with_file_name("");
-        self.shelves.push(FolderStore::new(&folder, number));
+        self.file_stores.push(FolderStore::new(&folder, number));
         self.start().await.unwrap();
     }
 
@@ -69,7 +71,7 @@ fn a_start_with_half_of_the_drives_writes_nothing_until_the_others_return() {
     runtime().block_on(async {
         for (count, may_lose, away) in [(2, 1, &[1][..]), (4, 1, &[0, 3]), (4, 2, &[0, 3])] {
             let mut store = stopped_without(count, may_lose, away).await;
-            let files = |it: &Journaled| Vec::from_iter(it.shelves.iter().map(|it| it.names()));
+            let files = |it: &Journaled| Vec::from_iter(it.file_stores.iter().map(|it| it.names()));
             let before = files(&store);
             store.start().await.unwrap();
             store.assert_read_only("can write to").await;
@@ -333,7 +335,7 @@ fn a_database_from_before_a_growth_commits_nothing_on_the_first_drives() {
         let mut file = std::fs::read(store.database()).unwrap();
         file[60..64].copy_from_slice(&100_u32.to_be_bytes());
         std::fs::write(store.database(), file).unwrap();
-        store.shelves.truncate(2);
+        store.file_stores.truncate(2);
         store.start().await.unwrap();
         store.assert_read_only("does not know").await;
     });

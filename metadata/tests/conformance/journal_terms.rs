@@ -15,7 +15,7 @@ use super::journal::{self, Journaled, open, restore, runtime};
 impl Journaled {
     /// Takes all drives offline except these.
     fn only(&self, there: &[usize]) {
-        for (number, shelf) in self.shelves.iter().enumerate() {
+        for (number, shelf) in self.file_stores.iter().enumerate() {
             shelf.away.store(!there.contains(&number), Ordering::SeqCst);
         }
     }
@@ -133,7 +133,7 @@ fn what_a_person_gave_up_does_not_come_back() {
             .unwrap();
         let metadata = &store.world.metadata;
         for (lost, is_enough) in [(0, false), (1, true)] {
-            let word = metadata.continue_journal_without(store.shelves[lost].drive);
+            let word = metadata.continue_journal_without(store.file_stores[lost].drive);
             assert_eq!(word.await.is_ok(), is_enough);
         }
         store.put(10).await;
@@ -180,7 +180,7 @@ fn a_rotten_holder_that_is_needed_is_written_anew() {
         let store = Journaled::new(2, 1).await;
         store.put(0).await;
         store.state(JournalState::Whole).await;
-        let holder = &store.shelves[0];
+        let holder = &store.file_stores[0];
         let rotten = holder.images();
         assert_eq!(holder.damage_images(), rotten.len());
         let is_rotten = |name: &String| rotten.contains(name);
@@ -198,10 +198,10 @@ fn a_rotten_holder_that_is_needed_is_written_anew() {
         let content = store.content().await;
         store.stop().await;
         store.lose_database();
-        store.shelves[1].away.store(true, Ordering::SeqCst);
+        store.file_stores[1].away.store(true, Ordering::SeqCst);
         // One of two drives is not enough for an automatic restore.
         let permission = Permission::RestoreFromDrives;
-        let restored = restore(&store.database(), &store.shelves, permission).await;
+        let restored = restore(&store.database(), &store.file_stores, permission).await;
         restored.unwrap();
         let metadata = open(&store.database()).await;
         assert_eq!(journal::content(&metadata).await, content);

@@ -4,8 +4,8 @@
 use std::assert_matches;
 use std::sync::Arc;
 
-use holdfast_metadata::cluster::drives::{OrdersChange, WorkerOrders};
-use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease};
+use holdfast_metadata::cluster::drives::{WorkerSettings, WorkerSettingsChange};
+use holdfast_metadata::cluster::lease::{Fence, LeaseResponse, TakeLease};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Clock, SystemClock};
 use tokio::time::Instant;
@@ -41,8 +41,8 @@ fn take(holder: Uuid, kept: Option<u64>) -> TakeLease {
 
 async fn taken(metadata: &Metadata, holder: Uuid) -> Option<u64> {
     match metadata.take_lease(take(holder, None)).await.unwrap() {
-        LeaseAnswer::Ours { generation, .. } => Some(generation),
-        LeaseAnswer::Theirs { .. } => None,
+        LeaseResponse::Ours { generation, .. } => Some(generation),
+        LeaseResponse::Theirs { .. } => None,
     }
 }
 
@@ -51,8 +51,8 @@ fn under(metadata: &Metadata, generation: u64) -> Metadata {
     metadata.under(&Fence::held("sweep", generation, Instant::now()))
 }
 
-fn orders(name: &str) -> OrdersChange {
-    OrdersChange {
+fn orders(name: &str) -> WorkerSettingsChange {
+    WorkerSettingsChange {
         name: name.to_owned(),
         pace_percent: Some(7),
         paused: Some(false),
@@ -77,7 +77,7 @@ async fn of_many_that_ask_at_once_one_has_it(world: World) {
         let answers = asking.join_all().await;
         let ours: Vec<_> = answers
             .iter()
-            .filter(|(_, answer)| matches!(answer, LeaseAnswer::Ours { .. }))
+            .filter(|(_, answer)| matches!(answer, LeaseResponse::Ours { .. }))
             .collect();
         let [(holder, answer)] = ours[..] else {
             panic!("{answers:?}");
@@ -86,13 +86,13 @@ async fn of_many_that_ask_at_once_one_has_it(world: World) {
         let generation = round as u64;
         assert_eq!(
             *answer,
-            LeaseAnswer::Ours {
+            LeaseResponse::Ours {
                 generation,
                 since_ms
             }
         );
         for (_, other) in answers.iter().filter(|(asker, _)| asker != holder) {
-            let theirs = LeaseAnswer::Theirs {
+            let theirs = LeaseResponse::Theirs {
                 holder_name: take(*holder, None).holder_name,
                 since_ms,
                 left_ms: TERM_MS,
@@ -127,7 +127,7 @@ async fn it_ends_by_the_clock_and_not_before(world: World) {
     let since_ms = START_MS;
     assert_eq!(
         kept,
-        LeaseAnswer::Ours {
+        LeaseResponse::Ours {
             generation: 1,
             since_ms
         }
@@ -138,7 +138,7 @@ async fn it_ends_by_the_clock_and_not_before(world: World) {
     let renewed = metadata.renew_leases(first, TERM_MS).await.unwrap();
     assert_eq!(renewed, []);
     let again = metadata.take_lease(take(first, Some(1))).await.unwrap();
-    assert_matches!(&again, LeaseAnswer::Theirs { holder_name, left_ms: TERM_MS, .. }
+    assert_matches!(&again, LeaseResponse::Theirs { holder_name, left_ms: TERM_MS, .. }
             if holder_name == "process 2");
     // A released lease is free immediately, and a renewal in flight does not revive it.
     metadata.end_leases(second).await.unwrap();
@@ -165,35 +165,35 @@ async fn who_was_overtaken_changes_nothing(world: World) {
     let metadata = &world.metadata;
     // Before its first lease a worker can change nothing either.
     let before = metadata.under(&Fence::new("sweep"));
-    let refused = before.put_worker_orders(orders("never")).await;
+    let refused = before.put_worker_settings(orders("never")).await;
     assert_matches!(refused, Err(MetadataError::LeaseLost(name)) if name == "sweep");
 
     assert_eq!(taken(metadata, first).await, Some(1));
     let held = under(metadata, 1);
-    held.put_worker_orders(orders("mine")).await.unwrap();
+    held.put_worker_settings(orders("mine")).await.unwrap();
     held.put_object(world.put_of("b", "k", 10, "e"))
         .await
         .unwrap();
     // The lease expires, but no other process takes it, so its holder can still write.
     world.clock.advance_ms(TERM_MS);
-    held.put_worker_orders(orders("mine too")).await.unwrap();
+    held.put_worker_settings(orders("mine too")).await.unwrap();
 
     assert_eq!(taken(metadata, second).await, Some(2));
     let put = world.put_of("b", "late", 10, "e");
     let refused = held.put_object(put).await.unwrap_err();
     assert!(matches!(refused, MetadataError::LeaseLost(_)), "{refused}");
-    let refused = held.put_worker_orders(orders("late")).await.unwrap_err();
+    let refused = held.put_worker_settings(orders("late")).await.unwrap_err();
     assert!(matches!(refused, MetadataError::LeaseLost(_)), "{refused}");
     // Another worker's lease and a future generation are rejected too.
     for stranger in [
         metadata.under(&Fence::held("repair", 2, Instant::now())),
         under(metadata, 3),
     ] {
-        let refused = stranger.put_worker_orders(orders("strange")).await;
+        let refused = stranger.put_worker_settings(orders("strange")).await;
         assert_matches!(refused, Err(MetadataError::LeaseLost(_)));
     }
     under(metadata, 2)
-        .put_worker_orders(orders("theirs"))
+        .put_worker_settings(orders("theirs"))
         .await
         .unwrap();
     let named = metadata.worker_orders().await.unwrap();
@@ -222,7 +222,7 @@ async fn a_change_under_way_is_waited_for_and_none_comes_after(world: World) {
     gate.set(false);
     let change = tokio::spawn({
         let frozen = frozen.clone();
-        async move { frozen.put_worker_orders(orders("under way")).await }
+        async move { frozen.put_worker_settings(orders("under way")).await }
     });
     gate.reached.acquire().await.unwrap().forget();
     // Renewing does not wait for that transaction.
@@ -238,10 +238,13 @@ async fn a_change_under_way_is_waited_for_and_none_comes_after(world: World) {
     gate.set(true);
     change.await.unwrap().unwrap();
     assert_eq!(taking.await.unwrap(), Some(2));
-    let late = frozen.put_worker_orders(orders("late")).await.unwrap_err();
+    let late = frozen
+        .put_worker_settings(orders("late"))
+        .await
+        .unwrap_err();
     assert!(matches!(late, MetadataError::LeaseLost(_)), "{late}");
     let left = world.metadata.worker_orders().await.unwrap();
-    let saved = WorkerOrders {
+    let saved = WorkerSettings {
         name: "under way".to_owned(),
         pace_percent: Some(7),
         paused: false,
@@ -279,11 +282,15 @@ async fn waiting_for_a_lock(world: &World) {
 async fn a_restart_need_not_wait_where_the_database_is_its_own(world: World) {
     let [first, second] = [1, 2].map(Uuid::from_u128);
     assert_eq!(taken(&world.metadata, first).await, Some(1));
-    world.metadata.end_leases_of_the_dead().await.unwrap();
+    world
+        .metadata
+        .end_leases_of_earlier_processes()
+        .await
+        .unwrap();
     let second = taken(&world.metadata, second).await;
     assert_eq!(second, (!world.is_postgres()).then_some(2));
     let stale = under(&world.metadata, 1);
-    let change = stale.put_worker_orders(orders("late")).await;
+    let change = stale.put_worker_settings(orders("late")).await;
     assert_eq!(change.is_ok(), world.is_postgres());
 }
 
@@ -337,7 +344,7 @@ async fn a_lease_never_has_a_generation_that_drives_have_seen(world: World) {
         "its holder knows as much"
     );
     metadata.raise_lease("sweep", 20).await.unwrap();
-    let late = under(metadata, 8).put_worker_orders(orders("late")).await;
+    let late = under(metadata, 8).put_worker_settings(orders("late")).await;
     assert_matches!(late, Err(MetadataError::LeaseLost(_)));
     assert_eq!(taken(metadata, other).await, Some(21));
 }

@@ -96,7 +96,7 @@ pub(crate) async fn turn(metadata: &Metadata) -> Vec<LifecycleOutcome> {
             return turns;
         }
         for due in due {
-            turns.push(metadata.examine_lifecycle(due).await.unwrap());
+            turns.push(metadata.apply_lifecycle(due).await.unwrap());
         }
         assert!(turns.len() < 100_000, "it goes round and round");
     }
@@ -289,7 +289,7 @@ async fn rules_that_change_count_as_they_are_at_the_look(world: World) {
     assert_eq!(due.len(), 1);
 
     set_rules(&world.metadata, "b", vec![expires(5)]).await;
-    let look = world.metadata.examine_lifecycle(due[0].clone()).await;
+    let look = world.metadata.apply_lifecycle(due[0].clone()).await;
     assert_eq!(
         look.unwrap(),
         LifecycleOutcome::Nothing,
@@ -311,7 +311,7 @@ async fn rules_that_change_count_as_they_are_at_the_look(world: World) {
     set_rules(&world.metadata, "b", vec![expires(1)]).await;
     assert_eq!(done(&world).await, [LifecycleOutcome::Expired]);
     // The due version is gone, and examining it again is harmless.
-    let look = world.metadata.examine_lifecycle(due[0].clone()).await;
+    let look = world.metadata.apply_lifecycle(due[0].clone()).await;
     assert_eq!(look.unwrap(), LifecycleOutcome::Nothing);
 }
 
@@ -521,7 +521,7 @@ async fn rules_go_with_their_bucket(world: World) {
     world.delete("b", "k").await;
     world.metadata.delete_bucket("b").await.unwrap();
     assert_eq!(turn(&world.metadata).await, []);
-    let look = world.metadata.examine_lifecycle(due).await;
+    let look = world.metadata.apply_lifecycle(due).await;
     assert_eq!(look.unwrap(), LifecycleOutcome::Nothing);
     let again = world.bucket("b").await;
     assert_ne!(again.id, bucket.id);

@@ -106,7 +106,7 @@ async fn act(actor: &str, world: &World, metadata: &Metadata, scene: &Scene) {
             metadata.delete_object(delete).await.unwrap();
         }
         _ => {
-            metadata.examine_lifecycle(scene.due.clone()).await.unwrap();
+            metadata.apply_lifecycle(scene.due.clone()).await.unwrap();
         }
     }
 }

@@ -12,7 +12,7 @@ use holdfast_metadata::links::{
     QueuedKey, Receipt, Route, RoutePlan, Subject,
 };
 use holdfast_metadata::model::{Bucket, ListEntry, VersionId};
-use holdfast_metadata::objects::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
+use holdfast_metadata::objects::foreign::{Arrival, Foreign, ForeignWrite, ImportPosition};
 use holdfast_sealing::Keyring;
 use sqlx::Connection as _;
 
@@ -97,9 +97,9 @@ async fn insert(
 
 /// Imports a version, and returns whether it was accepted.
 async fn import(world: &World, key: &str, id: &str, beneath: Option<&str>) -> bool {
-    let place = ImportPlace {
+    let place = ImportPosition {
         beneath: beneath.map(|id| VersionId(id.to_owned())),
-        ..ImportPlace::default()
+        ..ImportPosition::default()
     };
     match insert(world, key, id, 1000, Arrival::Import(place)).await {
         Err(MetadataError::SourceChanged) => false,

@@ -99,10 +99,10 @@ fn a_full_disk_stops_writes_and_no_reads() {
 
 async fn full_and_back(disk: SmallDisk, has_journal: bool) {
     let drives = tempfile::tempdir().unwrap();
-    let shelves = journal::shelves(drives.path(), 3);
+    let file_stores = journal::file_stores(drives.path(), 3);
     let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&disk.folder))).await;
     if has_journal {
-        let config = journal::config(&shelves, 1);
+        let config = journal::config(&file_stores, 1);
         world.metadata.keep_journal(config).await.unwrap();
     }
     let bucket = world.bucket("b").await;
@@ -149,7 +149,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
     }
     world.metadata.clone().close().await;
     if has_journal {
-        journal::check_restorable(disk.folder.path(), &shelves).await;
+        journal::check_restorable(disk.folder.path(), &file_stores).await;
     }
 }
 
@@ -161,9 +161,9 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
     };
     journal::runtime().block_on(async {
         let drives = tempfile::tempdir().unwrap();
-        let shelves = journal::shelves(drives.path(), 4);
+        let file_stores = journal::file_stores(drives.path(), 4);
         let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&disk.folder))).await;
-        let config = journal::config(&shelves, 1);
+        let config = journal::config(&file_stores, 1);
         world.metadata.keep_journal(config).await.unwrap();
         world.bucket("b").await;
         disk.fill();
@@ -174,7 +174,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
         let is_holder = |shelf: &&Arc<journal::FolderStore>| {
             holders.contains(&journal::Handle(Arc::clone(shelf)).drive())
         };
-        let holders: Vec<_> = shelves.iter().filter(is_holder).collect();
+        let holders: Vec<_> = file_stores.iter().filter(is_holder).collect();
         assert_eq!(holders.len(), 2);
         holders[0].broken.store(true, Ordering::SeqCst);
         // Journal maintenance runs every second.
@@ -194,7 +194,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
         // Lose the database and the remaining original holder.
         holders[1].away.store(true, Ordering::SeqCst);
         let anew = drives.path().join("anew.db");
-        let restored = journal::restore(&anew, &shelves, Permission::Careful).await;
+        let restored = journal::restore(&anew, &file_stores, Permission::Careful).await;
         restored.unwrap();
         let metadata = journal::open(&anew).await;
         assert_eq!(journal::content(&metadata).await, content);
@@ -208,10 +208,10 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
     };
     journal::runtime().block_on(async {
         let drives = tempfile::tempdir().unwrap();
-        let shelves = journal::shelves(drives.path(), 3);
+        let file_stores = journal::file_stores(drives.path(), 3);
         let elsewhere = Arc::new(tempfile::tempdir().unwrap());
         let mut world = World::new(DatabaseLocation::Sqlite(Arc::clone(&elsewhere))).await;
-        let config = journal::config(&shelves, 1);
+        let config = journal::config(&file_stores, 1);
         world.metadata.keep_journal(config).await.unwrap();
         let bucket = world.bucket("b").await;
         world.put("b", "k", 10, "e").await;
@@ -226,7 +226,7 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
         fs::copy(original, &database).unwrap();
         world.place = DatabaseLocation::Sqlite(Arc::clone(&disk.folder));
         disk.fill();
-        let recovered = journal::restore(&database, &shelves, Permission::Careful).await;
+        let recovered = journal::restore(&database, &file_stores, Permission::Careful).await;
         let error = recovered.unwrap_err().to_string();
         assert!(names(&error, disk.folder.path()), "{error}");
         assert!(!error.contains("restore"), "{error}");
@@ -239,7 +239,7 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
             "{error}"
         );
         disk.make_room();
-        journal::restore(&database, &shelves, Permission::Careful)
+        journal::restore(&database, &file_stores, Permission::Careful)
             .await
             .unwrap();
         let again = Metadata::open(&config, region(), world.clock.clone()).await;
@@ -261,7 +261,7 @@ fn deletes_go_on_for_as_long_as_there_is_a_reserve() {
 
 async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
     let drives = tempfile::tempdir().unwrap();
-    let shelves = journal::shelves(drives.path(), 3);
+    let file_stores = journal::file_stores(drives.path(), 3);
     let place = DatabaseLocation::Sqlite(Arc::clone(&disk.folder));
     let mut config = place.config("reserve");
     // Less than the 4 MB of log at which SQLite checkpoints by itself.
@@ -272,7 +272,7 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
         let metadata = metadata.unwrap();
         metadata.put_policy(policy("standard")).await.unwrap();
         if has_journal {
-            let config = journal::config(&shelves, 1);
+            let config = journal::config(&file_stores, 1);
             metadata.keep_journal(config).await.unwrap();
         }
         World::around(metadata).await
@@ -281,7 +281,7 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
         world.metadata.clone().close().await;
         if has_journal {
             let database = journal::database(disk.folder.path());
-            let recovered = journal::restore(&database, &shelves, Permission::Careful).await;
+            let recovered = journal::restore(&database, &file_stores, Permission::Careful).await;
             recovered.unwrap();
         }
         open().await
@@ -324,7 +324,7 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
     wait_for_reserve(&disk).await;
     world.metadata.clone().close().await;
     if has_journal {
-        journal::check_restorable(disk.folder.path(), &shelves).await;
+        journal::check_restorable(disk.folder.path(), &file_stores).await;
     }
 }
 

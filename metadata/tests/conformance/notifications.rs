@@ -433,7 +433,10 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     }
     let start = ChangeCursor::default();
     let next = async |after| {
-        let found = metadata.asked_dead_letter(&hook, after).await.unwrap();
+        let found = metadata
+            .next_dead_letter_to_retry(&hook, after)
+            .await
+            .unwrap();
         found.map(|asked| (asked.letter.cursor.number, asked.asked_ms))
     };
     assert_eq!(next(start).await, None, "nobody asked");
@@ -459,7 +462,10 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     assert_eq!(next(place(3)).await.unwrap().0, 4, "another bucket's key");
     assert_eq!(next(place(4)).await, None);
 
-    let first = metadata.asked_dead_letter(&hook, start).await.unwrap();
+    let first = metadata
+        .next_dead_letter_to_retry(&hook, start)
+        .await
+        .unwrap();
     let first = first.unwrap();
     let settle = async |asked: &DeadLetterRetry, end: RetryOutcome| {
         let settled = metadata.settle_dead_letter(&hook, asked.clone(), end);
@@ -474,7 +480,10 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     settle(&first, refused()).await;
     assert_eq!(next(start).await, Some((1, START_MS + 1)));
     world.clock.advance_ms(5);
-    let again = metadata.asked_dead_letter(&hook, start).await.unwrap();
+    let again = metadata
+        .next_dead_letter_to_retry(&hook, start)
+        .await
+        .unwrap();
     settle(&again.unwrap(), refused()).await;
     assert_eq!(next(start).await.unwrap().0, 2, "1 is put aside again");
     let shown = metadata.dead_letters_after(&hook, start, 1).await.unwrap();
@@ -497,7 +506,10 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     let numbers: Vec<u64> = shown.iter().map(|letter| letter.cursor.number).collect();
     assert_eq!(numbers, [3, 4], "oldest first");
 
-    let second = metadata.asked_dead_letter(&hook, start).await.unwrap();
+    let second = metadata
+        .next_dead_letter_to_retry(&hook, start)
+        .await
+        .unwrap();
     let second = second.unwrap();
     settle(&second, RetryOutcome::Taken).await;
     settle(&second, RetryOutcome::Taken).await;

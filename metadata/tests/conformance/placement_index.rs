@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::placement::index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
-use holdfast_metadata::repair::{OwedBlob, OwedFragment, ReserveTargets, SettleDebts, Settled};
+use holdfast_metadata::repair::{
+    BlobWithDebts, FragmentDebt, ReserveTargets, SettleDebts, Settled,
+};
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentIndex};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -38,15 +40,15 @@ fn summary(sets: &[PlacementSet]) -> Summary {
 
 /// Reads each live blob as a one-member set, without the index.
 async fn truth(world: &World) -> Vec<PlacementSet> {
-    let damaged = world.metadata.owed_page(None, 10_000).await.unwrap();
-    let mut debts: BTreeMap<BlobId, Vec<OwedFragment>> = damaged
+    let damaged = world.metadata.debt_page(None, 10_000).await.unwrap();
+    let mut debts: BTreeMap<BlobId, Vec<FragmentDebt>> = damaged
         .into_iter()
         .map(|it| (it.blob.blob, it.owed))
         .collect();
     let all = world.metadata.placements_page(None, 10_000).await.unwrap();
     let single = |blob: BlobLocation| {
         let owed = debts.remove(&blob.blob).unwrap_or_default();
-        PlacementSet::of_one(OwedBlob { blob, owed })
+        PlacementSet::of_one(BlobWithDebts { blob, owed })
     };
     all.into_iter().map(single).collect()
 }

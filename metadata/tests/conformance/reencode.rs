@@ -8,12 +8,12 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::model::{Bucket, Debt, DebtKind};
 use holdfast_metadata::placement::reencode::{
-    BeginMove, Begun, Cursor, JobKind, JobProgress, JobState, SaveJob, SwitchOutcome,
+    BeginMove, BeginOutcome, Cursor, JobKind, JobProgress, JobState, SaveJob, SwitchOutcome,
     SwitchPlacement, VisitedBlob,
 };
-use holdfast_metadata::repair::inventory::{FoundFragment, FoundVerdict, NoteFound};
+use holdfast_metadata::repair::inventory::{ClassifyFragment, FoundFragment, FragmentClass};
 use holdfast_metadata::repair::{
-    ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayVerdict,
+    ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayDecision,
 };
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, Layout, Placement};
 use uuid::Uuid;
@@ -42,7 +42,7 @@ async fn walk(world: &World, bucket: &Bucket, prefix: &[u8], limit: usize) -> Ve
         let after = met.last().map(|met| met.cursor.clone());
         let page = world
             .metadata
-            .met_blobs(bucket.id, prefix, after.as_ref(), limit)
+            .visited_blobs(bucket.id, prefix, after.as_ref(), limit)
             .await
             .unwrap();
         assert!(page.len() <= limit);
@@ -149,7 +149,7 @@ async fn blob_of(world: &World, key: &str) -> BlobId {
     blob
 }
 
-async fn begin(world: &World, blob: BlobId, from: u32, drives: &[DriveId]) -> Begun {
+async fn begin(world: &World, blob: BlobId, from: u32, drives: &[DriveId]) -> BeginOutcome {
     let targets = (0..).map(FragmentIndex).zip(drives.iter().copied());
     let begin = BeginMove {
         blob,
@@ -198,8 +198,8 @@ fn stray(blob: BlobId, generation: u32, index: u8, drive: DriveId) -> Stray {
     }
 }
 
-async fn check_one_stray(world: &World, stray: &Stray) -> StrayVerdict {
-    world.metadata.judge_stray(stray.clone()).await.unwrap()
+async fn check_one_stray(world: &World, stray: &Stray) -> StrayDecision {
+    world.metadata.check_stray(stray.clone()).await.unwrap()
 }
 
 async fn a_new_generation_takes_the_old_ones_place(world: World) {
@@ -209,7 +209,7 @@ async fn a_new_generation_takes_the_old_ones_place(world: World) {
     let to = [world.drives[5], world.drives[0], DriveId::generate()];
     assert_eq!(
         begin(&world, blob, 0, &to).await,
-        Begun::Generation(Generation(1))
+        BeginOutcome::Generation(Generation(1))
     );
     let made = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
     assert_eq!(made, SwitchOutcome::Made);
@@ -232,12 +232,15 @@ async fn a_new_generation_takes_the_old_ones_place(world: World) {
     // The old fragments are kept for readers that may still use them.
     assert_eq!(world.metadata.stray_count().await.unwrap(), 6);
     let old = stray(blob, 0, 5, world.drives[5]);
-    assert_eq!(check_one_stray(&world, &old).await, StrayVerdict::Kept);
+    assert_eq!(check_one_stray(&world, &old).await, StrayDecision::Kept);
     world.clock.advance_ms(GRACE_MS);
     for (index, drive) in (0..).zip(world.drives.clone()) {
         let due = world.metadata.due_strays(drive, None, 10).await.unwrap();
         assert_eq!(due, [stray(blob, 0, index, drive)]);
-        assert_eq!(check_one_stray(&world, &due[0]).await, StrayVerdict::Doomed);
+        assert_eq!(
+            check_one_stray(&world, &due[0]).await,
+            StrayDecision::Doomed
+        );
         let gone = vec![due[0].fragment.clone()];
         world.metadata.forget_strays(drive, gone).await.unwrap();
     }
@@ -252,15 +255,15 @@ async fn what_changed_meanwhile_is_not_switched(world: World) {
     let (one, two) = (&world.drives[..3], &world.drives[3..]);
     let first = begin(&world, blob, 0, one).await;
     let second = begin(&world, blob, 0, two).await;
-    assert_eq!(first, Begun::Generation(Generation(1)));
-    assert_eq!(second, Begun::Generation(Generation(2)));
+    assert_eq!(first, BeginOutcome::Generation(Generation(1)));
+    assert_eq!(second, BeginOutcome::Generation(Generation(2)));
     let made = switch(&world, switch_of(blob, 0, 2, "copies:3", two)).await;
     assert_eq!(made, SwitchOutcome::Made);
     let late = switch(&world, switch_of(blob, 0, 1, "copies:3", one)).await;
     assert_eq!(late, SwitchOutcome::Not);
     let again = switch(&world, switch_of(blob, 0, 2, "copies:3", two)).await;
     assert_eq!(again, SwitchOutcome::Not, "it is done");
-    assert_eq!(begin(&world, blob, 0, one).await, Begun::Gone);
+    assert_eq!(begin(&world, blob, 0, one).await, BeginOutcome::Gone);
     assert_eq!(
         placement(&world, blob).await.drives,
         [two[0], two[1], two[2]].map(Some)
@@ -269,7 +272,11 @@ async fn what_changed_meanwhile_is_not_switched(world: World) {
     world.delete("b", "k").await;
     world.clock.advance_ms(GRACE_MS);
     world.metadata.begin_sweep(blob, &region()).await.unwrap();
-    assert_eq!(begin(&world, blob, 2, one).await, Begun::Gone, "it is dead");
+    assert_eq!(
+        begin(&world, blob, 2, one).await,
+        BeginOutcome::Gone,
+        "it is dead"
+    );
     // Every fragment that was written or reserved is a stray: 6 old ones and 3 from the first
     // attempt.
     assert_eq!(world.metadata.stray_count().await.unwrap(), 9);
@@ -281,19 +288,19 @@ async fn no_attempt_gets_a_generation_twice(world: World) {
     let to = world.drives[..3].to_vec();
     for generation in 1..=3 {
         let begun = begin(&world, blob, 0, &to).await;
-        assert_eq!(begun, Begun::Generation(Generation(generation)));
+        assert_eq!(begun, BeginOutcome::Generation(Generation(generation)));
     }
     let made = switch(&world, switch_of(blob, 0, 3, "copies:3", &to)).await;
     assert_eq!(made, SwitchOutcome::Made);
     let begun = begin(&world, blob, 3, &to).await;
-    assert_eq!(begun, Begun::Generation(Generation(4)));
+    assert_eq!(begun, BeginOutcome::Generation(Generation(4)));
     world
         .metadata
         .abandon_move(blob, Generation(4))
         .await
         .unwrap();
     let begun = begin(&world, blob, 3, &to).await;
-    assert_eq!(begun, Begun::Generation(Generation(5)));
+    assert_eq!(begun, BeginOutcome::Generation(Generation(5)));
 }
 
 async fn a_doomed_fragment_is_never_switched_to(world: World) {
@@ -304,7 +311,7 @@ async fn a_doomed_fragment_is_never_switched_to(world: World) {
     // The move takes so long that its reservations expire.
     world.clock.advance_ms(GRACE_MS);
     let one = stray(blob, 1, 1, to[1]);
-    assert_eq!(check_one_stray(&world, &one).await, StrayVerdict::Doomed);
+    assert_eq!(check_one_stray(&world, &one).await, StrayDecision::Doomed);
     let late = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
     assert_eq!(late, SwitchOutcome::Not);
     assert_eq!(placement(&world, blob).await.generation, Generation(0));
@@ -331,7 +338,7 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     switch_to.debts = vec![(FragmentIndex(1), Some(to[1]))];
     assert_eq!(switch(&world, switch_to).await, SwitchOutcome::Made);
 
-    let owed = world.metadata.owed_page(None, 100).await.unwrap();
+    let owed = world.metadata.debt_page(None, 100).await.unwrap();
     assert_eq!(owed.len(), 1);
     assert_eq!(owed[0].blob.placement.generation, Generation(1));
     assert_eq!(
@@ -346,10 +353,10 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     world.clock.advance_ms(2 * GRACE_MS);
     let late = stray(id, 0, 4, world.drives[4]);
     let owed = stray(id, 1, 1, to[1]);
-    assert_eq!(check_one_stray(&world, &owed).await, StrayVerdict::Kept);
+    assert_eq!(check_one_stray(&world, &owed).await, StrayDecision::Kept);
     assert_eq!(
         check_one_stray(&world, &late).await,
-        StrayVerdict::Kept,
+        StrayDecision::Kept,
         "the old generation stays until the new one is whole"
     );
     let target = (FragmentIndex(1), world.drives[5]);
@@ -372,7 +379,7 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     };
     let settled = world.metadata.settle_debts(settle).await.unwrap();
     assert_eq!(settled, Settlement::Made(vec![true]));
-    assert_eq!(check_one_stray(&world, &late).await, StrayVerdict::Doomed);
+    assert_eq!(check_one_stray(&world, &late).await, StrayDecision::Doomed);
 }
 
 /// A restored backup has no record of the generations that came after it.
@@ -390,7 +397,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
                 index: FragmentIndex(index),
             },
         };
-        world.metadata.note_found(NoteFound {
+        world.metadata.note_found(ClassifyFragment {
             found,
             seen_on: None,
             quarantine_ms: 1000,
@@ -399,21 +406,21 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
     let elsewhere = world.drives[5];
     assert_eq!(
         begin(&world, blob, 0, &to).await,
-        Begun::Generation(Generation(1))
+        BeginOutcome::Generation(Generation(1))
     );
     let under_way = find(1, 0, to[0]).await.unwrap();
-    assert_eq!(under_way, FoundVerdict::Known, "the attempt has noted it");
+    assert_eq!(under_way, FragmentClass::Known, "the attempt has noted it");
     let made = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
     assert_eq!(made, SwitchOutcome::Made);
-    assert_eq!(find(1, 0, to[0]).await.unwrap(), FoundVerdict::Placed);
-    assert_eq!(find(0, 4, elsewhere).await.unwrap(), FoundVerdict::Noted);
-    assert_eq!(find(0, 4, elsewhere).await.unwrap(), FoundVerdict::Known);
+    assert_eq!(find(1, 0, to[0]).await.unwrap(), FragmentClass::Placed);
+    assert_eq!(find(0, 4, elsewhere).await.unwrap(), FragmentClass::Noted);
+    assert_eq!(find(0, 4, elsewhere).await.unwrap(), FragmentClass::Known);
 
     for index in 0..3 {
         let found = find(7, index, elsewhere).await.unwrap();
-        assert_eq!(found, FoundVerdict::Noted, "{index}");
+        assert_eq!(found, FragmentClass::Noted, "{index}");
     }
-    assert_eq!(find(7, 0, elsewhere).await.unwrap(), FoundVerdict::Known);
+    assert_eq!(find(7, 0, elsewhere).await.unwrap(), FragmentClass::Known);
     // That generation is never reused. Its fragment is deleted only while the current generation is
     // complete.
     world.clock.advance_ms(2 * GRACE_MS);
@@ -430,7 +437,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
     };
     let report = ReportDebts { debts: vec![debt] };
     world.metadata.report_debts(report).await.unwrap();
-    assert_eq!(check_one_stray(&world, &lost).await, StrayVerdict::Kept);
+    assert_eq!(check_one_stray(&world, &lost).await, StrayDecision::Kept);
     let settle = SettleDebts {
         blob,
         region: region(),
@@ -442,9 +449,9 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
         }],
     };
     world.metadata.settle_debts(settle).await.unwrap();
-    assert_eq!(check_one_stray(&world, &lost).await, StrayVerdict::Doomed);
+    assert_eq!(check_one_stray(&world, &lost).await, StrayDecision::Doomed);
     let next = begin(&world, blob, 1, &world.drives[3..6]).await;
-    assert_eq!(next, Begun::Generation(Generation(8)));
+    assert_eq!(next, BeginOutcome::Generation(Generation(8)));
 }
 
 async fn a_bucket_has_one_job_at_a_time(world: World) {

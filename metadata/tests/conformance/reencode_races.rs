@@ -13,8 +13,10 @@ use std::sync::{Arc, Mutex};
 
 use holdfast_metadata::command::{ReportDebts, SweepOutcome};
 use holdfast_metadata::model::{Bucket, Debt, DebtKind, Version};
-use holdfast_metadata::placement::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
-use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, StrayVerdict};
+use holdfast_metadata::placement::reencode::{
+    BeginMove, BeginOutcome, SwitchOutcome, SwitchPlacement,
+};
+use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, StrayDecision};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{
     BlobId, DriveId, FragmentId, FragmentIndex, Generation, ManualClock, Placement,
@@ -198,7 +200,7 @@ async fn reencode_blob(
         targets: targets.collect(),
     };
     cue.wait().await;
-    let Begun::Generation(generation) = metadata.begin_move(begin).await.unwrap() else {
+    let BeginOutcome::Generation(generation) = metadata.begin_move(begin).await.unwrap() else {
         return;
     };
     for (index, drive) in (0..).zip(to) {
@@ -294,7 +296,7 @@ async fn sweep_strays(metadata: &Metadata, scene: &Scene, drive: DriveId, cue: &
         .filter(|stray| stray.fragment.blob == scene.blob)
     {
         cue.wait().await;
-        if metadata.judge_stray(stray.clone()).await.unwrap() == StrayVerdict::Doomed {
+        if metadata.check_stray(stray.clone()).await.unwrap() == StrayDecision::Doomed {
             scene.note(|outcomes| outcomes.doomed += 1);
             scene.take(drive, stray.fragment.generation.0, stray.fragment.index.0);
             cue.wait().await;
@@ -311,7 +313,7 @@ async fn check(world: &World, scene: &Scene, seed: u64) {
     let placed = world.metadata.placements_page(None, 10_000).await.unwrap();
     let placed: Vec<_> = placed.iter().filter(|p| p.blob == scene.blob).collect();
     assert!(placed.len() <= 1, "seed {seed}: {placed:?}");
-    let owed = world.metadata.owed_page(None, 10_000).await.unwrap();
+    let owed = world.metadata.debt_page(None, 10_000).await.unwrap();
     for placed in placed {
         let generation = placed.placement.generation;
         for (index, drive) in (0..).zip(&placed.placement.drives) {
@@ -352,7 +354,7 @@ async fn drain(world: &World, ahead: (&Metadata, &ManualClock), scene: &Scene, s
         0,
         "seed {seed}"
     );
-    let owed = world.metadata.owed_page(None, 100).await.unwrap();
+    let owed = world.metadata.debt_page(None, 100).await.unwrap();
     assert!(owed.is_empty(), "seed {seed}: {owed:?}");
     let placed = world.metadata.placements_page(None, 100).await.unwrap();
     assert!(placed.is_empty(), "seed {seed}: a leak: {placed:?}");

@@ -5,7 +5,7 @@
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts, SweepOutcome};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
-    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayVerdict,
+    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayDecision,
 };
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation};
 
@@ -89,8 +89,8 @@ async fn strays(world: &World, drive: DriveId) -> Vec<Stray> {
     world.metadata.due_strays(drive, None, 10).await.unwrap()
 }
 
-async fn check_one_stray(world: &World, stray: &Stray) -> StrayVerdict {
-    world.metadata.judge_stray(stray.clone()).await.unwrap()
+async fn check_one_stray(world: &World, stray: &Stray) -> StrayDecision {
+    world.metadata.check_stray(stray.clone()).await.unwrap()
 }
 
 async fn forget(world: &World, Stray { drive, fragment }: Stray) {
@@ -105,7 +105,7 @@ async fn drives_of(world: &World, blob: BlobId) -> Vec<Option<DriveId>> {
 }
 
 async fn owed(world: &World) -> Vec<(BlobId, Vec<(u8, DebtKind)>)> {
-    let page = world.metadata.owed_page(None, 1000).await.unwrap();
+    let page = world.metadata.debt_page(None, 1000).await.unwrap();
     page.into_iter()
         .map(|owed| {
             let fragments = owed.owed.iter().map(|one| (one.index.0, one.kind));
@@ -134,7 +134,7 @@ async fn owed_fragments_come_with_their_blob(world: World) {
     let mut after = None;
     loop {
         // A small page limit that is not a multiple of a blob's debts.
-        let page = world.metadata.owed_page(after, 97).await.unwrap();
+        let page = world.metadata.debt_page(after, 97).await.unwrap();
         let Some(last) = page.last() else { break };
         after = Some(last.blob.blob);
         for owed in page {
@@ -163,7 +163,7 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
     assert!(strays(&world, new).await.is_empty(), "not due yet");
     assert_eq!(
         check_one_stray(&world, &stray(blob, new)).await,
-        StrayVerdict::Kept
+        StrayDecision::Kept
     );
 
     let settled = settle(&world, blob, Some(old), new).await;
@@ -172,17 +172,17 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
     assert!(owed(&world).await.is_empty());
     assert_eq!(
         check_one_stray(&world, &stray(blob, old)).await,
-        StrayVerdict::Kept,
+        StrayDecision::Kept,
         "a slow reader may still be on its way to it"
     );
     world.clock.advance_ms(GRACE_MS);
     assert!(strays(&world, new).await.is_empty(), "it is no stray now");
     let left = stray(blob, old);
     assert_eq!(strays(&world, old).await, std::slice::from_ref(&left));
-    assert_eq!(check_one_stray(&world, &left).await, StrayVerdict::Doomed);
+    assert_eq!(check_one_stray(&world, &left).await, StrayDecision::Doomed);
     assert_eq!(
         check_one_stray(&world, &left).await,
-        StrayVerdict::Doomed,
+        StrayDecision::Doomed,
         "again"
     );
     forget(&world, left).await;
@@ -191,7 +191,7 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
 }
 
 async fn each_stray_of_a_batch_gets_its_own_verdict(world: World) {
-    use StrayVerdict::{Doomed, Kept, Placed};
+    use StrayDecision::{Doomed, Kept, Placed};
     world.bucket("b").await;
     let (old, new) = (world.drives[2], DriveId::generate());
     let moved = async |key: &str| {
@@ -225,7 +225,7 @@ async fn each_stray_of_a_batch_gets_its_own_verdict(world: World) {
         );
     }
     assert_eq!(homes, [Some(new), Some(old), Some(new), None, Some(new)]);
-    let verdicts = world.metadata.judge_strays(old, None, all.clone(), 0).await;
+    let verdicts = world.metadata.check_strays(old, None, all.clone(), 0).await;
     assert_eq!(verdicts.unwrap(), [Kept, Placed, Doomed, Kept, Kept]);
     assert_eq!(world.metadata.strays_of(all[2].blob).await.unwrap(), []);
     let usable = world.metadata.strays_of(all[4].blob).await.unwrap();
@@ -236,7 +236,7 @@ async fn each_stray_of_a_batch_gets_its_own_verdict(world: World) {
 }
 
 async fn only_old_copies_are_counted_and_may_go_early(world: World) {
-    use StrayVerdict::{Doomed, Kept};
+    use StrayDecision::{Doomed, Kept};
     world.bucket("b").await;
     let (old, new) = (world.drives[2], DriveId::generate());
     let mut all = Vec::new();
@@ -260,7 +260,7 @@ async fn only_old_copies_are_counted_and_may_go_early(world: World) {
     for (due, expected) in [(0, [Kept, Kept]), (1, [Doomed, Kept])] {
         let page = metadata.stray_page(old, None, 10, sooner_ms).await.unwrap();
         assert_eq!(page.strays.len(), due);
-        let verdicts = metadata.judge_strays(old, None, all.clone(), sooner_ms);
+        let verdicts = metadata.check_strays(old, None, all.clone(), sooner_ms);
         assert_eq!(verdicts.await.unwrap(), expected);
         world.clock.advance_ms(20_000);
     }
@@ -325,7 +325,7 @@ async fn a_late_writer_leaves_a_stray(world: World) {
     expected.sort_by_key(|stray| stray.fragment.blob);
     assert_eq!(strays(&world, late).await, expected);
     for stray in expected {
-        assert_eq!(check_one_stray(&world, &stray).await, StrayVerdict::Doomed);
+        assert_eq!(check_one_stray(&world, &stray).await, StrayDecision::Doomed);
     }
 }
 
@@ -338,7 +338,7 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
     world.clock.advance_ms(GRACE_MS);
     assert_eq!(
         check_one_stray(&world, &stray(blob, old)).await,
-        StrayVerdict::Doomed
+        StrayDecision::Doomed
     );
     // The fragment is lost again, and repair picks its original drive.
     let debt = Debt {
@@ -371,7 +371,7 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
     world.clock.advance_ms(GRACE_MS);
     assert_eq!(
         check_one_stray(&world, &stray(blob, old)).await,
-        StrayVerdict::Kept,
+        StrayDecision::Kept,
         "while the fragment is owed it may be the only one"
     );
 }
@@ -438,7 +438,7 @@ async fn repair_delete_and_sweep_come_in_any_order(world: World) {
                     verdict = Some(check_one_stray(&world, &stray(blob, new)).await);
                 }
                 _ => {
-                    if verdict == Some(StrayVerdict::Doomed) {
+                    if verdict == Some(StrayDecision::Doomed) {
                         on_disk.remove(&new);
                         forget(&world, stray(blob, new)).await;
                     }
@@ -486,7 +486,7 @@ async fn clear(
     for drive in drives {
         for stray in strays(world, drive).await {
             assert_eq!(stray.fragment.blob, blob);
-            assert_eq!(check_one_stray(world, &stray).await, StrayVerdict::Doomed);
+            assert_eq!(check_one_stray(world, &stray).await, StrayDecision::Doomed);
             on_disk.remove(&drive);
             forget(world, stray).await;
         }

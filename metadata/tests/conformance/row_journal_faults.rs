@@ -41,7 +41,7 @@ async fn recover(
         content: File::open(&file).unwrap(),
         file,
         into: RestoreInto::Sqlite(database.clone()),
-        shelves: Vec::new(),
+        file_stores: Vec::new(),
         cluster: None,
         now_ms: START_MS,
     };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease};
+use holdfast_metadata::cluster::lease::{Fence, LeaseResponse, TakeLease};
 use holdfast_metadata::command::{CreateUpload, ReportDebts, SweepOutcome};
 use holdfast_metadata::model::{
     Attributes, Bucket, Debt, DebtKind, DefaultRetention, PolicyUse, Quota, RetentionMode,
@@ -532,7 +532,8 @@ fn requests_at_once_leave_no_shared_lock_on_a_row() {
             kept: None,
             term_ms: HOUR_MS,
         };
-        let LeaseAnswer::Ours { generation, .. } = metadata.take_lease(take).await.unwrap() else {
+        let LeaseResponse::Ours { generation, .. } = metadata.take_lease(take).await.unwrap()
+        else {
             panic!("nobody else asked");
         };
         let fence = Fence::held("sweep", generation, tokio::time::Instant::now());

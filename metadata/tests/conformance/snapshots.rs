@@ -13,8 +13,8 @@ use std::time::Duration;
 use holdfast_metadata::buckets::lifecycle::{LifecycleChange, LifecycleRules};
 use holdfast_metadata::model::{Bucket, Detail, ListEntry, ListQuery, Origin, Quota, Versioning};
 use holdfast_metadata::snapshots::{
-    HistoryError, HistorySettings, Kept, NewSnapshot, Point, Restore, RestoreRequest, RestoreState,
-    Schedule, SnapshotName,
+    HistoryError, HistorySettings, KeptVersions, NewSnapshot, Point, Restore, RestoreRequest,
+    RestoreState, Schedule, SnapshotName,
 };
 use holdfast_metadata::{Metadata, MetadataError};
 
@@ -189,7 +189,7 @@ async fn a_window_has_each_second_until_it_has_passed(world: World) {
     );
     assert_eq!(
         metadata.history(&bucket).await.unwrap().kept,
-        Kept {
+        KeptVersions {
             versions: 3,
             bytes: 30
         }

@@ -267,7 +267,7 @@ async fn debts_of_a_write_are_recorded_with_it(world: World) {
         world.metadata.debts(Some(&expected[0]), 10).await.unwrap(),
         expected[1..]
     );
-    let owed = world.metadata.owed_page(None, 10).await.unwrap();
+    let owed = world.metadata.debt_page(None, 10).await.unwrap();
     let since: Vec<u64> = owed[0].owed.iter().map(|one| one.created_ms).collect();
     assert_eq!(since, [START_MS, START_MS]);
     let totals = world.metadata.totals().await.unwrap();

@@ -16,9 +16,9 @@ fn a_cluster_shares_its_metadata_with_itself_alone() {
     on_postgres_unjournalled(|world: World| async move {
         let open = async || -> Metadata { world.handle("one of them", None).await };
         let (gateway, worker, serve) = (open().await, open().await, open().await);
-        let first = gateway.serve_together().await.unwrap().unwrap();
-        let second = worker.serve_together().await.unwrap().unwrap();
-        let refused = serve.serve_alone().await.unwrap_err();
+        let first = gateway.serve_shared().await.unwrap().unwrap();
+        let second = worker.serve_shared().await.unwrap().unwrap();
+        let refused = serve.serve_exclusively().await.unwrap_err();
         assert!(matches!(refused, OpenError::InUseByCluster(_)), "{refused}");
         let said = refused.to_string();
         assert!(said.contains("cluster processes are using"), "{said}");
@@ -26,8 +26,8 @@ fn a_cluster_shares_its_metadata_with_itself_alone() {
         assert!(!first.lost().is_cancelled() && !second.lost().is_cancelled());
 
         drop((first, second));
-        let alone = serve.serve_alone().await.unwrap().unwrap();
-        let refused = gateway.serve_together().await.unwrap_err();
+        let alone = serve.serve_exclusively().await.unwrap().unwrap();
+        let refused = gateway.serve_shared().await.unwrap_err();
         assert!(matches!(refused, OpenError::InUse(_)), "{refused}");
         assert!(!alone.lost().is_cancelled());
     });
@@ -40,7 +40,7 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
             return;
         };
         let url = postgres_server::server().unwrap().url(database, "other");
-        let server = world.metadata.serve_alone().await.unwrap().unwrap();
+        let server = world.metadata.serve_exclusively().await.unwrap().unwrap();
         let (mut cutter, mut other) = (
             sqlx::PgConnection::connect(&url).await.unwrap(),
             sqlx::PgConnection::connect(&url).await.unwrap(),
@@ -170,7 +170,7 @@ fn a_schema_is_not_made_newer_below_those_who_would_not_survive_it() {
             return;
         };
         let url = postgres_server::server().unwrap().url(database, "older");
-        let running = world.metadata.serve_together().await.unwrap();
+        let running = world.metadata.serve_shared().await.unwrap();
         let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
         for step in [BACK_TO_SCHEMA_11, BACK_TO_SCHEMA_3] {
             sqlx::raw_sql(step).execute(&mut connection).await.unwrap();

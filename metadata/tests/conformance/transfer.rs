@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_metadata::cluster::lease::{LeaseAnswer, TakeLease};
+use holdfast_metadata::cluster::lease::{LeaseResponse, TakeLease};
 use holdfast_metadata::events::{Webhook, WebhookDetail, webhook_consumer};
 use holdfast_metadata::model::ChangeCursor;
 use holdfast_metadata::recovery::transfer::{
@@ -51,7 +51,7 @@ async fn lease(metadata: &Metadata) -> u64 {
         term_ms: u64::MAX >> 2,
     };
     match metadata.take_lease(take).await.unwrap() {
-        LeaseAnswer::Ours { generation, .. } => generation,
+        LeaseResponse::Ours { generation, .. } => generation,
         other => panic!("{other:?}"),
     }
 }

@@ -68,7 +68,7 @@ fn an_older_process_that_had_already_connected_does_not_join_afterwards() {
 fn the_schema_is_migrated_only_beside_processes_of_the_previous_release() {
     on_postgres_unjournalled(|world| async move {
         let (metadata, too_old) = (&world.metadata, gateway(1, "0.22.0"));
-        let _running = metadata.serve_together().await.unwrap();
+        let _running = metadata.serve_shared().await.unwrap();
         metadata.announce(too_old.clone()).await.unwrap();
         metadata.announce(gateway(2, OLDEST_PEER)).await.unwrap();
         let now = "UPDATE processes SET seen_ms = date_part('epoch', now()) * 1000";

@@ -62,11 +62,11 @@ pub(crate) fn on_sqlite<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) 
     runtime().block_on(async {
         let folder = Arc::new(tempfile::tempdir().unwrap());
         let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
-        let shelves = journal::shelves(folder.path(), 3);
-        let config = journal::config(&shelves, 1);
+        let file_stores = journal::file_stores(folder.path(), 3);
+        let config = journal::config(&file_stores, 1);
         world.metadata.keep_journal(config).await.unwrap();
         story(world).await;
-        journal::check_restorable(folder.path(), &shelves).await;
+        journal::check_restorable(folder.path(), &file_stores).await;
     });
 }
 

@@ -263,7 +263,7 @@ impl Lab {
         let config = JournalConfig {
             cluster: CLUSTER,
             size: self.size.clone(),
-            shelves: Arc::new(move || Gated::all(&lent, &gate)),
+            file_stores: Arc::new(move || Gated::all(&lent, &gate)),
             rebase_bytes: self.rebase_bytes,
             check_every: JournalConfig::CHECK_EVERY,
         };
@@ -282,7 +282,7 @@ impl Lab {
             disks.filter_map(|disk| ReadOnlyFileStore::on(disk, FileStoreFolder::Metadata).ok());
         let recovery = Recovery {
             database: self.database(),
-            shelves: read.map(|s| Arc::new(s) as Arc<dyn FileStore>).collect(),
+            file_stores: read.map(|s| Arc::new(s) as Arc<dyn FileStore>).collect(),
             permission: match insists {
                 true => Permission::RestoreFromDrives,
                 false => Permission::Careful,
@@ -490,8 +490,8 @@ struct Gated(Arc<dyn FileStore>, Arc<Gate>);
 impl Gated {
     /// Wraps the metadata file stores of all drives of `store`.
     fn all(store: &LocalStore, gate: &Arc<Gate>) -> Vec<Arc<dyn FileStore>> {
-        let shelves = store.shelves(FileStoreFolder::Metadata).into_iter();
-        shelves
+        let file_stores = store.file_stores(FileStoreFolder::Metadata).into_iter();
+        file_stores
             .map(|shelf| Arc::new(Self(shelf, Arc::clone(gate))) as Arc<dyn FileStore>)
             .collect()
     }

@@ -74,7 +74,7 @@ async fn fill(folder: &Path) {
     let config = JournalConfig {
         cluster: CLUSTER,
         size: JournalSize::of(format!("copies:{DRIVES}").parse().unwrap()),
-        shelves: Arc::new(move || store.shelves(FileStoreFolder::Metadata)),
+        file_stores: Arc::new(move || store.file_stores(FileStoreFolder::Metadata)),
         rebase_bytes: u64::MAX,
         check_every: JournalConfig::CHECK_EVERY,
     };
@@ -99,7 +99,7 @@ fn the_process_that_restores() {
     };
     runtime().block_on(async {
         let folder = Path::new(&folder);
-        let shelves = (0..DRIVES).map(|number| {
+        let file_stores = (0..DRIVES).map(|number| {
             let path = folder.join(number.to_string());
             assert_eq!(read_identity(&path).unwrap().drive, id(number));
             Arc::new(ReadOnlyFileStore::at(&path, FileStoreFolder::Metadata).unwrap())
@@ -107,7 +107,7 @@ fn the_process_that_restores() {
         });
         let recovery = Recovery {
             database: folder.join("metadata.db"),
-            shelves: shelves.collect(),
+            file_stores: file_stores.collect(),
             permission: Permission::Careful,
         };
         let before = peak_kib();

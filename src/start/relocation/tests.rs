@@ -68,9 +68,12 @@ impl Store {
         let prepared = retried(async || prepare(&settings, Some(key.clone())).await).await?;
         let metadata = &prepared.metadata;
         if in_postgres {
-            let shelves = prepared.store.shelves(FileStoreFolder::Metadata);
+            let file_stores = prepared.store.file_stores(FileStoreFolder::Metadata);
             let (cluster, epoch) = (prepared.fixed.cluster, metadata.epoch().await?);
-            assert_eq!(drives_journal::end(shelves, cluster, epoch).await, [""; 0]);
+            assert_eq!(
+                drives_journal::end(file_stores, cluster, epoch).await,
+                [""; 0]
+            );
         }
         for bucket in &self.made {
             metadata.bucket(bucket).await?;

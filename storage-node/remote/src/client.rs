@@ -223,7 +223,7 @@ impl RemoteStore {
     /// Polls again if the members have changed since the last poll, so that the observed state is
     /// not older than the last call of [`set_members`](Self::set_members).
     #[boxed]
-    pub async fn look_at_new_members(&self) {
+    pub async fn poll_new_members(&self) {
         let states = Arc::clone(&self.shared.drive_states.read());
         let members = Arc::clone(&self.shared.members.read());
         if !states.members.is_same_as(&members) {

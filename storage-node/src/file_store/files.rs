@@ -28,7 +28,7 @@ impl AsyncFileStore {
         work: impl FnOnce(&dyn FileStore) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let file_stores = match self {
-            Self::Open(store, folder) => store.shelves(*folder),
+            Self::Open(store, folder) => store.file_stores(*folder),
             Self::Listed(file_stores) => file_stores.clone(),
         };
         let file_store = file_stores.into_iter().find(|it| it.drive() == drive);

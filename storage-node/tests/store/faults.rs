@@ -305,11 +305,11 @@ fn a_dead_disk_is_faulty_and_closed_whoever_holds_its_files_until_it_works_again
             let store = lab.open().await;
             let (old, new) = (small(1), large(2));
             lab.put(&store, &old).await.unwrap();
-            let mut journal = store.shelves(FileStoreFolder::Metadata)[0]
+            let mut journal = store.file_stores(FileStoreFolder::Metadata)[0]
                 .create()
                 .unwrap();
             journal.publish("journal").unwrap();
-            let reader = store.shelves(FileStoreFolder::Metadata)[0]
+            let reader = store.file_stores(FileStoreFolder::Metadata)[0]
                 .open("journal")
                 .unwrap();
             let paused_upload = store.create(lab.id, new.header.clone()).await.unwrap();

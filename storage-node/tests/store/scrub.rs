@@ -9,7 +9,7 @@ use crate::common::{Lab, large, run, small};
 use holdfast_macros::boxed;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Fault, SimOp, Survival};
-use holdfast_storage_node::{Finding, LocalStore, NotTaken, Scrub, ScrubReport, ScrubStep};
+use holdfast_storage_node::{Finding, LocalStore, ReportFailed, Scrub, ScrubReport, ScrubStep};
 use holdfast_types::{
     Clock, Deleted, DriveId, FragmentId, FragmentStore, ManualClock, StoreError, SystemClock,
 };
@@ -28,9 +28,9 @@ impl ScrubReport for Notes {
         _: DriveId,
         fragment: &FragmentId,
         finding: Finding,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), ReportFailed> {
         if *self.refuses.lock().unwrap() {
-            return Err(NotTaken("not now".to_owned()));
+            return Err(ReportFailed("not now".to_owned()));
         }
         self.found.lock().unwrap().push((fragment.clone(), finding));
         Ok(())

@@ -104,11 +104,10 @@ impl Lifecycle {
         let mut outcomes = Vec::with_capacity(count);
         // Concurrent checks of different keys share their transactions.
         for group in split_by_unique_key(versions) {
-            outcomes.extend(
-                join_all(group.into_iter().map(|due| metadata.examine_lifecycle(due))).await,
-            );
+            outcomes
+                .extend(join_all(group.into_iter().map(|due| metadata.apply_lifecycle(due))).await);
         }
-        let uploads = stream::iter(uploads).map(|due| metadata.examine_lifecycle(due));
+        let uploads = stream::iter(uploads).map(|due| metadata.apply_lifecycle(due));
         outcomes.extend(
             uploads
                 .buffer_unordered(CONCURRENT_UPLOADS)

@@ -207,7 +207,9 @@ impl Log for MetadataLog {
         &self,
         after: ChangeCursor,
     ) -> Result<Option<DeadLetterRetry>, MetadataError> {
-        self.metadata.asked_dead_letter(&self.consumer, after).await
+        self.metadata
+            .next_dead_letter_to_retry(&self.consumer, after)
+            .await
     }
 
     async fn settle_letter(

@@ -81,7 +81,7 @@ pub struct InventoryReport {
 
 /// The inventory's grace periods and its schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct InventoryTiming {
     /// Minimum age of a blob's id before its unexpected fragments are examined.
     pub unknown_age_ms: u64,
     /// How long an orphan stays in quarantine before it may be deleted.
@@ -90,7 +90,7 @@ pub struct Patience {
     pub period: Duration,
 }
 
-impl From<&WorkerConfig> for Patience {
+impl From<&WorkerConfig> for InventoryTiming {
     fn from(config: &WorkerConfig) -> Self {
         Self {
             unknown_age_ms: config.unknown_age_seconds.saturating_mul(1000),
@@ -106,7 +106,7 @@ pub struct Inventory {
     store: Arc<dyn FragmentStore>,
     clock: Arc<dyn Clock>,
     region: Region,
-    periods: Patience,
+    periods: InventoryTiming,
     cycle: Option<Cycle>,
     last_report: watch::Sender<InventoryReport>,
     /// When the next cycle begins.
@@ -132,7 +132,7 @@ impl Inventory {
         store: Arc<dyn FragmentStore>,
         clock: Arc<dyn Clock>,
         region: Region,
-        periods: Patience,
+        periods: InventoryTiming,
     ) -> (Self, watch::Receiver<InventoryReport>) {
         let (last, receiver) = watch::channel(InventoryReport::default());
         let inventory = Self {
@@ -191,7 +191,7 @@ impl Inventory {
 /// Returns whether the inventory checks a drive. A full drive is included: it may stay full for
 /// months, and reads from it are reliable.
 fn is_compared(drive: &Drive) -> bool {
-    drive.state.is_well() || drive.is_full()
+    drive.state.is_online_or_draining() || drive.is_full()
 }
 
 #[boxed]

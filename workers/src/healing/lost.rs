@@ -29,7 +29,7 @@ use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
-use holdfast_metadata::repair::OwedBlob;
+use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_types::{Drive, DriveId, FragmentIndex, FragmentStore};
 use tokio::time::Instant;
 
@@ -199,7 +199,7 @@ impl LostDrives {
     }
 
     /// Returns the debts that are still to be recorded for a blob's fragments on lost drives.
-    fn debts_of(&self, placed: &OwedBlob) -> Vec<Debt> {
+    fn debts_of(&self, placed: &BlobWithDebts) -> Vec<Debt> {
         let is_known = |index: FragmentIndex| placed.owed.iter().any(|debt| debt.index == index);
         (placed.blob.fragments())
             .filter(|(drive, id)| self.lost.contains(drive) && !is_known(id.index))

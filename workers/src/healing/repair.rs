@@ -30,7 +30,7 @@ use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
-use holdfast_metadata::repair::OwedBlob;
+use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentIndex, FragmentStore};
 
 use self::count::BacklogCount;
@@ -285,7 +285,7 @@ impl Repairer {
         self.handle.status().by_spares.contains_key(&0)
     }
 
-    fn queue(&mut self, placed: OwedBlob, drives: &[Drive]) {
+    fn queue(&mut self, placed: BlobWithDebts, drives: &[Drive]) {
         let (location, debts) = (placed.blob, placed.owed);
         if debts.is_empty() {
             return;

@@ -66,7 +66,7 @@ pub type DrainHandle = StatusHandle<BTreeMap<DriveId, Draining>>;
 /// # Errors
 /// `Unavailable`, `Database`, `Corrupt`.
 #[boxed]
-pub async fn told_draining(
+pub async fn saved_drain_progress(
     metadata: &Metadata,
 ) -> Result<BTreeMap<DriveId, Draining>, MetadataError> {
     saved_progress(metadata, metadata.region()).await

@@ -24,7 +24,7 @@ use holdfast_erasure::Blobs;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::Debt;
 use holdfast_metadata::repair::{
-    OwedBlob, Reservation, ReserveTargets, SettleDebts, Settled, Settlement,
+    BlobWithDebts, Reservation, ReserveTargets, SettleDebts, Settled, Settlement,
 };
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{
@@ -166,7 +166,7 @@ struct Run<'a> {
 
 /// A job in progress.
 struct JobState {
-    placed: OwedBlob,
+    placed: BlobWithDebts,
     steps: Vec<Step>,
     /// Fragments that were to be copied and turned out to be missing or corrupt.
     debts: Vec<Debt>,
@@ -226,7 +226,7 @@ impl Mover {
         };
         let ids: Vec<BlobId> = task.jobs.iter().map(|job| job.blob).collect();
         let placed = self.metadata.placed_blobs(&ids).await?.into_iter();
-        let key = |it: &OwedBlob| (it.blob.blob, it.blob.placement.generation);
+        let key = |it: &BlobWithDebts| (it.blob.blob, it.blob.placement.generation);
         let mut placed: HashMap<_, _> = placed.map(|it| (key(&it), it)).collect();
         let plans = task.jobs.iter().map(|job| {
             let placed = placed.remove(&(job.blob, job.generation));

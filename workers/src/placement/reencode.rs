@@ -170,7 +170,7 @@ impl Reencoder {
         };
         let page = self
             .metadata
-            .met_blobs(
+            .visited_blobs(
                 active.job.bucket,
                 &active.job.prefix,
                 active.job.progress.cursor.as_ref(),

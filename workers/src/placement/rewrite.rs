@@ -8,7 +8,7 @@
 use holdfast_erasure::{PutSpec, Receipt};
 use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
+use holdfast_metadata::placement::reencode::{BeginOutcome, SwitchOutcome};
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Placement};
 
 use crate::placement::moves::Targets;
@@ -30,7 +30,7 @@ pub(crate) enum End {
 #[boxed]
 pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
     /// Records the target drives in the metadata, and returns the new generation.
-    async fn reserve(&self, blob: &B, targets: Targets) -> Result<Begun>;
+    async fn reserve(&self, blob: &B, targets: Targets) -> Result<BeginOutcome>;
     /// Writes the fragments. An error is the outcome of the entire rewrite.
     async fn write(&self, blob: &B, spec: PutSpec, drives: &Drives) -> Result<Receipt, O>;
     /// Makes the new placement current.
@@ -45,7 +45,7 @@ pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
         let targets: Targets = ((0..).map(FragmentIndex).zip(drives))
             .filter_map(|(index, drive)| Some((index, (*drive)?)))
             .collect();
-        let Begun::Generation(generation) = self.reserve(blob, targets).await? else {
+        let BeginOutcome::Generation(generation) = self.reserve(blob, targets).await? else {
             return self.outcome(blob, End::NotReserved).await;
         };
         spec.generation = generation;

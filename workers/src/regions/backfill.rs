@@ -42,7 +42,7 @@ impl Backfill {
         {
             self.checked_at = Some(Instant::now());
             if metadata.is_destination().await? {
-                metadata.note_searches().await?;
+                metadata.register_backfills().await?;
             }
         } else if self.bucket.is_none() {
             return Ok(());
@@ -51,7 +51,7 @@ impl Backfill {
         loop {
             self.bucket = None;
             let sent = Instant::now();
-            match metadata.search_on(self.batch_size).await {
+            match metadata.continue_backfill(self.batch_size).await {
                 Ok(bucket) => self.bucket = bucket,
                 Err(error) => {
                     // The transaction may have timed out, so use smaller batches.

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_erasure::Blobs;
-use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
+use holdfast_metadata::placement::reencode::{BeginOutcome, SwitchOutcome};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
 use holdfast_types::BlobLocation;
@@ -28,7 +28,7 @@ type Outcome<T> = Result<T, MetadataError>;
 
 /// Batches and limits the metadata commands of one worker's copies.
 pub(super) struct Batches {
-    pub(super) begins: Batcher<BeginCopy, Begun>,
+    pub(super) begins: Batcher<BeginCopy, BeginOutcome>,
     pub(super) settles: Batcher<SettleCopy, SwitchOutcome>,
     singles: Semaphore,
 }
@@ -44,7 +44,11 @@ impl Default for Batches {
 }
 
 impl Batches {
-    pub(super) async fn begin(&self, metadata: &Metadata, copy: BeginCopy) -> Outcome<Begun> {
+    pub(super) async fn begin(
+        &self,
+        metadata: &Metadata,
+        copy: BeginCopy,
+    ) -> Outcome<BeginOutcome> {
         self.begins
             .submit(copy, |batch| metadata.begin_copies(batch))
             .await

@@ -16,10 +16,10 @@ use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
-use holdfast_metadata::placement::reencode::{Begun, BlobOwners, SwitchOutcome};
-use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::placement::reencode::{BeginOutcome, BlobOwners, SwitchOutcome};
+use holdfast_metadata::regions::copying::QueuedCopy;
 use holdfast_metadata::regions::demand::DEMAND_QUEUE;
-use holdfast_metadata::regions::{BeginCopy, SettleCopy, Turn};
+use holdfast_metadata::regions::{BeginCopy, CopyPriority, SettleCopy};
 use holdfast_types::{BlobId, DriveId, Generation, Placement, Scheme};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
@@ -98,7 +98,7 @@ impl Shared {
         metadata: &Metadata,
         blobs: &Blobs,
         lane: &Arc<Lane>,
-        turn: Turn,
+        turn: CopyPriority,
         len: u64,
     ) -> Copying {
         let round_trip = lane.source().map(|from| blobs.round_trip(from));
@@ -129,14 +129,14 @@ pub(super) struct Copying {
     pub(super) batches: Arc<Batches>,
     pub(super) throttles: Arc<Throttles>,
     pub(super) slot: Slot,
-    pub(super) turn: Turn,
+    pub(super) turn: CopyPriority,
     pub(super) role: Role,
     /// Number of earlier attempts that were discarded.
     pub(super) failures: u32,
 }
 
 impl Copying {
-    pub(super) async fn run(&self, pending_copy: &OwedCopy) -> Result<Copied> {
+    pub(super) async fn run(&self, pending_copy: &QueuedCopy) -> Result<Copied> {
         if !pending_copy.is_needed {
             return self.forget(pending_copy).await;
         }
@@ -180,9 +180,9 @@ impl Copying {
             .clone()
     }
 
-    async fn forget(&self, pending_copy: &OwedCopy) -> Result<Copied> {
+    async fn forget(&self, pending_copy: &QueuedCopy) -> Result<Copied> {
         self.batches
-            .single(self.fenced().forget_owed(pending_copy.blob))
+            .single(self.fenced().cancel_pending_copy(pending_copy.blob))
             .await?;
         Ok(Copied::NotNeeded)
     }
@@ -192,7 +192,7 @@ impl Copying {
     /// only to overwritten versions.
     fn plan(
         &self,
-        pending_copy: &OwedCopy,
+        pending_copy: &QueuedCopy,
         policy: &Policy,
     ) -> Result<(PutSpec, Vec<Option<DriveId>>), String> {
         let region = self.metadata.region();
@@ -222,7 +222,7 @@ impl Copying {
 
     async fn transfer(
         &self,
-        pending_copy: &OwedCopy,
+        pending_copy: &QueuedCopy,
         mut source: Source<'_>,
         spec: PutSpec,
         drives: &Drives,
@@ -251,7 +251,7 @@ impl Copying {
 
     /// Returns once the blob belongs in another lane, so that it does not stay queued behind copies
     /// from an offline region.
-    async fn lane_changes(&self, pending_copy: &OwedCopy) {
+    async fn lane_changes(&self, pending_copy: &QueuedCopy) {
         while LaneId::of(pending_copy, &self.blobs) == *self.slot.lane() {
             sleep(CHECK_EVERY).await;
         }
@@ -287,8 +287,8 @@ struct Attempt<'c> {
 }
 
 #[boxed]
-impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
-    async fn reserve(&self, copy: &OwedCopy, targets: Targets) -> Result<Begun> {
+impl Rewrite<QueuedCopy, Copied> for Attempt<'_> {
+    async fn reserve(&self, copy: &QueuedCopy, targets: Targets) -> Result<BeginOutcome> {
         let begin = BeginCopy {
             blob: copy.blob,
             len: copy.len,
@@ -309,7 +309,12 @@ impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
         }
     }
 
-    async fn write(&self, copy: &OwedCopy, spec: PutSpec, to: &Drives) -> Result<Receipt, Copied> {
+    async fn write(
+        &self,
+        copy: &QueuedCopy,
+        spec: PutSpec,
+        to: &Drives,
+    ) -> Result<Receipt, Copied> {
         let source = self.source.lock().await.take();
         let source = source.expect("an attempt writes once");
         tokio::select! {
@@ -318,7 +323,12 @@ impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
         }
     }
 
-    async fn commit(&self, copy: &OwedCopy, to: Placement, debts: Debts) -> Result<SwitchOutcome> {
+    async fn commit(
+        &self,
+        copy: &QueuedCopy,
+        to: Placement,
+        debts: Debts,
+    ) -> Result<SwitchOutcome> {
         let blob = copy.blob;
         let settle = SettleCopy { blob, to, debts };
         self.copying
@@ -334,7 +344,7 @@ impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
             .await
     }
 
-    async fn outcome(&self, copy: &OwedCopy, end: End) -> Result<Copied> {
+    async fn outcome(&self, copy: &QueuedCopy, end: End) -> Result<Copied> {
         Ok(match end {
             End::Committed { .. } => Copied::Complete { bytes: copy.len },
             End::NotReserved => Copied::NotNeeded,

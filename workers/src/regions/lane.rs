@@ -7,7 +7,7 @@
 //! once, which bounds memory and requests to the nodes. [`Blobs`] bounds the bytes in flight on the
 //! link, for all reads together.
 //!
-//! A [`Turn`] is a copy's priority class: awaited by a request, a new write, or an older object.
+//! A [`CopyPriority`] is a copy's priority class: awaited by a request, a new write, or an older object.
 //! One copy of each can always run, so that a backfill of huge blobs never blocks new writes.
 //!
 //! *Helpers* are the region's other worker processes. The *spool* is the region's cache of blocks
@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_erasure::Blobs;
-use holdfast_metadata::regions::Turn;
-use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::regions::CopyPriority;
+use holdfast_metadata::regions::copying::QueuedCopy;
 use holdfast_types::Region;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -70,7 +70,7 @@ pub(super) enum LaneId {
 
 impl LaneId {
     /// Returns the lane of the nearest reachable region that stores the blob.
-    pub(super) fn of(pending_copy: &OwedCopy, blobs: &Blobs) -> Self {
+    pub(super) fn of(pending_copy: &QueuedCopy, blobs: &Blobs) -> Self {
         let mut locations = pending_copy.places.clone();
         blobs.sort_nearest_first(&mut locations);
         match locations
@@ -104,7 +104,7 @@ pub(super) struct Lane {
 #[derive(Default)]
 struct Load {
     /// Number of admitted copies per turn.
-    admitted: [u64; Turn::ALL.len()],
+    admitted: [u64; CopyPriority::ALL.len()],
     /// Total size of the admitted copies, counting each up to [`MAX_COUNTED_BYTES`].
     counted_bytes: u64,
     /// Bytes that the admitted copies have yet to read.
@@ -182,7 +182,7 @@ impl Lane {
 
     /// An additional check to [`Lane::has_capacity`], for a copy that must leave capacity for the blobs
     /// that a safe point (a fully replicated snapshot) is waiting for.
-    pub(super) fn has_spare_capacity(&self, turn: Turn) -> bool {
+    pub(super) fn has_spare_capacity(&self, turn: CopyPriority) -> bool {
         let load = self.load.lock();
         let is_guaranteed = load.admitted[turn as usize] == 0 || load.count() < MIN_ADMITTED;
         drop(load);
@@ -201,7 +201,12 @@ impl Lane {
     }
 
     /// Returns whether another copy may be admitted. `limit` is in bytes per second.
-    pub(super) fn has_capacity(&self, turn: Turn, limit: Option<u64>, sharing: Sharing) -> bool {
+    pub(super) fn has_capacity(
+        &self,
+        turn: CopyPriority,
+        limit: Option<u64>,
+        sharing: Sharing,
+    ) -> bool {
         let load = self.load.lock();
         let window = load.window();
         let fits = match (limit, sharing) {
@@ -219,7 +224,12 @@ impl Lane {
     }
 
     /// Admits a copy. `round_trip` is the latest round-trip time to its source.
-    pub(super) fn admit(self: &Arc<Self>, turn: Turn, len: u64, round_trip: Duration) -> Slot {
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        turn: CopyPriority,
+        len: u64,
+        round_trip: Duration,
+    ) -> Slot {
         let (mut load, len) = (self.load.lock(), len.max(MIN_COUNTED_BYTES));
         load.round_trip = round_trip.min(MAX_ROUND_TRIP);
         load.admitted[turn as usize] += 1;
@@ -246,7 +256,7 @@ pub(super) struct Slot {
     lane: Arc<Lane>,
     len: u64,
     unread_bytes: AtomicU64,
-    turn: Turn,
+    turn: CopyPriority,
     /// Whether this was the only copy of its turn at the time of admission.
     is_first: bool,
 }
@@ -316,7 +326,7 @@ mod tests {
         Lane::new(LaneId::Large(Region::parse("east").unwrap()))
     }
 
-    fn admit(lane: &Arc<Lane>, turn: Turn, len: u64) -> Option<Slot> {
+    fn admit(lane: &Arc<Lane>, turn: CopyPriority, len: u64) -> Option<Slot> {
         lane.has_capacity(turn, None, Sharing::Alone)
             .then(|| lane.admit(turn, len, ROUND_TRIP))
     }
@@ -335,7 +345,8 @@ mod tests {
         };
         let (mut running, mut peak) = (FuturesUnordered::new(), 0);
         for _ in 0..blobs {
-            running.extend(std::iter::from_fn(|| admit(lane, Turn::Written, len)).map(copy));
+            running
+                .extend(std::iter::from_fn(|| admit(lane, CopyPriority::Written, len)).map(copy));
             peak = running.len().max(peak);
             running.next().await;
         }
@@ -357,12 +368,15 @@ mod tests {
         for (rate, spare, all) in [(2_500_000, 2, 4), (100_000_000, 64, 144)] {
             let (lane, len) = (lane(), 3 << 20);
             lane.set_route_rate(rate);
-            let if_spare = || lane.has_spare_capacity(Turn::Written).then_some(());
-            let first =
-                std::iter::from_fn(|| if_spare().and_then(|()| admit(&lane, Turn::Written, len)));
+            let if_spare = || lane.has_spare_capacity(CopyPriority::Written).then_some(());
+            let first = std::iter::from_fn(|| {
+                if_spare().and_then(|()| admit(&lane, CopyPriority::Written, len))
+            });
             let mut slots = Vec::from_iter(first);
             assert_eq!(slots.len(), spare);
-            slots.extend(std::iter::from_fn(|| admit(&lane, Turn::Written, len)));
+            slots.extend(std::iter::from_fn(|| {
+                admit(&lane, CopyPriority::Written, len)
+            }));
             assert_eq!(slots.len(), all);
         }
     }
@@ -372,7 +386,9 @@ mod tests {
         let (lane, len) = (lane(), 8 << 20);
         let mut admitted = 0;
         for _ in 0..10 {
-            let slots = Vec::from_iter(std::iter::from_fn(|| admit(&lane, Turn::Written, len)));
+            let slots = Vec::from_iter(std::iter::from_fn(|| {
+                admit(&lane, CopyPriority::Written, len)
+            }));
             admitted = slots.len();
             sleep(2 * ROUND_TRIP).await;
             for slot in slots {
@@ -386,13 +402,15 @@ mod tests {
     async fn a_backfill_that_fills_a_lane_leaves_room_for_one_of_each_other_turn() {
         let (lane, huge) = (lane(), 5 << 30);
         peak(&lane, 1_000_000_000, 200, 8 << 20).await;
-        let backfill = Vec::from_iter(std::iter::from_fn(|| admit(&lane, Turn::Older, huge)));
+        let backfill = Vec::from_iter(std::iter::from_fn(|| {
+            admit(&lane, CopyPriority::Older, huge)
+        }));
         let _permits: Vec<_> = backfill
             .iter()
             .map(|it| it.permit().now_or_never())
             .collect();
         assert_eq!(lane.transferring.available_permits(), 0);
-        for turn in [Turn::Awaited, Turn::Written] {
+        for turn in [CopyPriority::Awaited, CopyPriority::Written] {
             let slot = admit(&lane, turn, huge).unwrap();
             assert!(slot.permit().now_or_never().is_some());
             assert!(admit(&lane, turn, huge).is_none());

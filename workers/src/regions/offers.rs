@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::cluster::ProcessRole;
-use holdfast_metadata::regions::Turn;
-use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::regions::CopyPriority;
+use holdfast_metadata::regions::copying::QueuedCopy;
 use holdfast_metadata::repair::move_tasks::{COPY_WORKER, CollectedTasks};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobId;
@@ -32,7 +32,7 @@ const MAX_WAITING: usize = 64;
 pub(super) const POLL: Duration = Duration::from_millis(200);
 
 /// A task's jobs. Its outcome has one [`Copied`] per job.
-pub(super) type Jobs = Vec<(Turn, OwedCopy)>;
+pub(super) type Jobs = Vec<(CopyPriority, QueuedCopy)>;
 
 pub(super) struct Offer {
     pub(super) lane: Arc<Lane>,

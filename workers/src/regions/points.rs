@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::BucketId;
-use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::regions::copying::QueuedCopy;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ const MAX_BLOBS: usize = 1000;
 
 #[derive(Default)]
 pub(super) struct PointQueries {
-    running: JoinSet<Vec<OwedCopy>>,
+    running: JoinSet<Vec<QueuedCopy>>,
     started_at: BTreeMap<BucketId, Instant>,
 }
 
@@ -39,7 +39,9 @@ impl PointQueries {
             self.started_at.insert(bucket, Instant::now());
             let metadata = metadata.clone();
             self.running.spawn(async move {
-                let pending_copies = metadata.owed_for_next_point(bucket, MAX_BLOBS).await;
+                let pending_copies = metadata
+                    .pending_for_next_safe_point(bucket, MAX_BLOBS)
+                    .await;
                 pending_copies.unwrap_or_else(|error| {
                     tracing::debug!("can't read the blobs of a next safe point: {error}");
                     Vec::new()
@@ -49,7 +51,7 @@ impl PointQueries {
     }
 
     /// Returns the blobs found by the finished queries.
-    pub(super) fn take_found(&mut self) -> Vec<OwedCopy> {
+    pub(super) fn take_found(&mut self) -> Vec<QueuedCopy> {
         let finished = std::iter::from_fn(|| self.running.try_join_next());
         finished.flat_map(Result::unwrap_or_default).collect()
     }

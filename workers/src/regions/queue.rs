@@ -2,7 +2,7 @@
 //! source region.
 //!
 //! Buckets are served round-robin. Each bucket has three lists of pending copies (one for each
-//! [`Turn`]), in order of priority: blobs that a request is waiting for, new writes, and older
+//! [`CopyPriority`]), in order of priority: blobs that a request is waiting for, new writes, and older
 //! objects. Every lane reads every list with its own cursors and keeps only its own blobs, so a
 //! full lane blocks no other. Lanes at the same position share a page.
 //!
@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use holdfast_erasure::Blobs;
 use holdfast_metadata::model::BucketId;
-use holdfast_metadata::regions::Turn;
+use holdfast_metadata::regions::CopyPriority;
 use holdfast_metadata::regions::copying::{
-    OwedCopy, OwedCursor, OwedList, OwedPage, is_early_queue,
+    CopyPageRequest, CopyQueueCursor, CopyQueueId, QueuedCopy, is_upload_parts_queue,
 };
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobId;
@@ -45,13 +45,13 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Queue {
-    lists: BTreeSet<OwedList>,
+    lists: BTreeSet<CopyQueueId>,
     lanes: BTreeMap<LaneId, (Arc<Lane>, Backlog)>,
 }
 
 impl Queue {
     /// Sets the current lists. Reading resumes at the previous end of each list.
-    pub(super) fn set_lists(&mut self, lists: Vec<OwedList>) {
+    pub(super) fn set_lists(&mut self, lists: Vec<CopyQueueId>) {
         self.lists = lists.into_iter().collect();
         // This lane is always open, so that its reads find the blobs for which other lanes are
         // opened.
@@ -90,7 +90,7 @@ impl Queue {
         for (&(bucket, turn), reader) in readers {
             if !reader.for_point.is_empty() {
                 known.insert(bucket);
-            } else if turn == Turn::Written && !reader.queued.is_empty() {
+            } else if turn == CopyPriority::Written && !reader.queued.is_empty() {
                 backlogged.insert(bucket);
             }
         }
@@ -100,7 +100,7 @@ impl Queue {
     /// Queues the blobs that the next safe points need ahead of their buckets' other writes.
     pub(super) fn prefer(
         &mut self,
-        copies: Vec<OwedCopy>,
+        copies: Vec<QueuedCopy>,
         blobs: &Blobs,
         is_due: impl Fn(BlobId) -> bool,
     ) {
@@ -112,7 +112,7 @@ impl Queue {
         for ((lane, bucket), copies) in by_reader {
             if lane != LaneId::NoSource
                 && let Some(backlog) = self.backlog(&lane)
-                && let Some(reader) = backlog.readers.get_mut(&(bucket, Turn::Written))
+                && let Some(reader) = backlog.readers.get_mut(&(bucket, CopyPriority::Written))
             {
                 reader.point = copies.iter().map(|it| it.blob).collect();
                 reader.queued.retain(|it| !reader.point.contains(&it.blob));
@@ -147,7 +147,7 @@ impl Queue {
                 {
                     reader.advance(
                         page,
-                        rows.last().map(OwedCopy::cursor),
+                        rows.last().map(QueuedCopy::cursor),
                         rows.len() < page_len,
                     );
                     let own = rows.iter().zip(&lanes).filter(|(_, lane)| *lane == id);
@@ -159,13 +159,13 @@ impl Queue {
     }
 
     /// Returns the pages to read, least recently read lists first.
-    fn wanted_pages(&self, page_len: usize) -> Vec<OwedPage> {
+    fn wanted_pages(&self, page_len: usize) -> Vec<CopyPageRequest> {
         let mut wanted = Vec::new();
         for (&list, reader) in self.lanes.values().flat_map(|it| &it.1.readers) {
             wanted.extend(
                 reader
                     .wanted(page_len)
-                    .map(|after| (reader.read_at, OwedPage { list, after })),
+                    .map(|after| (reader.read_at, CopyPageRequest { list, after })),
             );
         }
         wanted.sort_by_key(|(read_at, _)| *read_at);
@@ -190,11 +190,11 @@ impl Queue {
 /// The pending copies that one lane has read ahead.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    readers: BTreeMap<OwedList, ListReader>,
+    readers: BTreeMap<CopyQueueId, ListReader>,
     /// The bucket that was served last.
     last: Option<BucketId>,
     /// Copies that have failed before. They are not offered to other workers.
-    pub(super) unshared: VecDeque<(Turn, OwedCopy)>,
+    pub(super) unshared: VecDeque<(CopyPriority, QueuedCopy)>,
 }
 
 impl Backlog {
@@ -205,12 +205,12 @@ impl Backlog {
     /// also require `has_spare_capacity`.
     pub(super) fn take(
         &mut self,
-        has_capacity: impl Fn(Turn) -> bool,
-        has_spare_capacity: impl Fn(Turn) -> bool,
-    ) -> Option<(Turn, OwedCopy)> {
+        has_capacity: impl Fn(CopyPriority) -> bool,
+        has_spare_capacity: impl Fn(CopyPriority) -> bool,
+    ) -> Option<(CopyPriority, QueuedCopy)> {
         let has_points = self.readers.values().any(|it| !it.point.is_empty());
         self.take_by(has_capacity, |turn, reader| {
-            let yields = !reader.point.is_empty() || has_points && turn == Turn::Older;
+            let yields = !reader.point.is_empty() || has_points && turn == CopyPriority::Older;
             let point = reader.for_point.pop_front();
             point.or_else(|| {
                 reader
@@ -224,8 +224,8 @@ impl Backlog {
     /// its list has no other.
     pub(super) fn take_least_urgent(
         &mut self,
-        has_capacity: impl Fn(Turn) -> bool,
-    ) -> Option<(Turn, OwedCopy)> {
+        has_capacity: impl Fn(CopyPriority) -> bool,
+    ) -> Option<(CopyPriority, QueuedCopy)> {
         self.take_by(has_capacity, |_, it| {
             it.queued.pop_front().or_else(|| it.for_point.pop_front())
         })
@@ -233,12 +233,12 @@ impl Backlog {
 
     fn take_by(
         &mut self,
-        has_capacity: impl Fn(Turn) -> bool,
-        pop: impl Fn(Turn, &mut ListReader) -> Option<OwedCopy>,
-    ) -> Option<(Turn, OwedCopy)> {
-        let after = self
-            .last
-            .map_or(Bound::Unbounded, |it| Bound::Excluded((it, Turn::Older)));
+        has_capacity: impl Fn(CopyPriority) -> bool,
+        pop: impl Fn(CopyPriority, &mut ListReader) -> Option<QueuedCopy>,
+    ) -> Option<(CopyPriority, QueuedCopy)> {
+        let after = self.last.map_or(Bound::Unbounded, |it| {
+            Bound::Excluded((it, CopyPriority::Older))
+        });
         let passes = [
             (after, false),
             (Bound::Unbounded, false),
@@ -248,7 +248,9 @@ impl Backlog {
         let (turn, pending_copy) = passes.into_iter().find_map(|(from, takes_early)| {
             let readers = self.readers.range_mut((from, Bound::Unbounded));
             readers
-                .filter(|(list, _)| has_capacity(list.1) && is_early_queue(list.0) == takes_early)
+                .filter(|(list, _)| {
+                    has_capacity(list.1) && is_upload_parts_queue(list.0) == takes_early
+                })
                 .find_map(|(list, reader)| Some((list.1, pop(list.1, reader)?)))
         })?;
         self.last = Some(pending_copy.bucket);
@@ -256,7 +258,7 @@ impl Backlog {
     }
 
     /// Undoes [`Backlog::take`].
-    pub(super) fn put_back(&mut self, turn: Turn, pending_copy: OwedCopy) {
+    pub(super) fn put_back(&mut self, turn: CopyPriority, pending_copy: QueuedCopy) {
         if let Some(reader) = self.readers.get_mut(&(pending_copy.bucket, turn)) {
             match reader.point.contains(&pending_copy.blob) {
                 true => reader.for_point.push_front(pending_copy),
@@ -265,7 +267,7 @@ impl Backlog {
         }
     }
 
-    fn set_lists(&mut self, lists: &BTreeSet<OwedList>) {
+    fn set_lists(&mut self, lists: &BTreeSet<CopyQueueId>) {
         self.readers.retain(|list, _| lists.contains(list));
         for list in lists {
             self.readers
@@ -282,9 +284,9 @@ struct ListReader {
     /// The blobs that the bucket's next safe point needed, as of the last query that found any.
     point: HashSet<BlobId>,
     /// The blobs of `point` that are not in progress. They may lie beyond the head cursor.
-    for_point: VecDeque<OwedCopy>,
-    queued: VecDeque<OwedCopy>,
-    head: Option<OwedCursor>,
+    for_point: VecDeque<QueuedCopy>,
+    queued: VecDeque<QueuedCopy>,
+    head: Option<CopyQueueCursor>,
     is_at_end: bool,
     retry: Retry,
     read_at: Instant,
@@ -294,24 +296,24 @@ struct ListReader {
 enum Retry {
     DueAt(Instant),
     Running {
-        after: Option<OwedCursor>,
-        until: OwedCursor,
+        after: Option<CopyQueueCursor>,
+        until: CopyQueueCursor,
         pages: u32,
     },
 }
 
 impl Retry {
-    fn after_pass(turn: Turn, pages: u32) -> Self {
+    fn after_pass(turn: CopyPriority, pages: u32) -> Self {
         let least = match turn {
-            Turn::Awaited => MIN_RETRY_PAUSE_AWAITED,
-            Turn::Written | Turn::Older => MIN_RETRY_PAUSE,
+            CopyPriority::Awaited => MIN_RETRY_PAUSE_AWAITED,
+            CopyPriority::Written | CopyPriority::Older => MIN_RETRY_PAUSE,
         };
         Self::DueAt(Instant::now() + (RETRY_PAUSE_PER_PAGE * pages).clamp(least, MAX_RETRY_PAUSE))
     }
 }
 
 impl ListReader {
-    fn new(turn: Turn) -> Self {
+    fn new(turn: CopyPriority) -> Self {
         Self {
             point: HashSet::new(),
             for_point: VecDeque::new(),
@@ -337,7 +339,7 @@ impl ListReader {
     }
 
     /// Returns the cursor positions after which this reader needs a page now.
-    fn wanted(&self, max_queued: usize) -> impl Iterator<Item = Option<OwedCursor>> + use<> {
+    fn wanted(&self, max_queued: usize) -> impl Iterator<Item = Option<CopyQueueCursor>> + use<> {
         let has_capacity = self.queued.len() < max_queued;
         let head = (has_capacity && !self.is_at_end).then_some(self.head);
         let retry = match self.retry {
@@ -348,7 +350,7 @@ impl ListReader {
     }
 
     /// Moves the cursors that were at `page` to its `last` row.
-    fn advance(&mut self, page: &OwedPage, last: Option<OwedCursor>, is_end: bool) {
+    fn advance(&mut self, page: &CopyPageRequest, last: Option<CopyQueueCursor>, is_end: bool) {
         self.read_at = Instant::now();
         if self.head == page.after {
             self.head = last.or(self.head);
@@ -374,7 +376,7 @@ impl ListReader {
 
     /// Queues rows. Rows that a retry pass read beyond the head cursor are left for the head
     /// cursor.
-    fn enqueue<'r>(&mut self, rows: impl Iterator<Item = &'r OwedCopy>) {
+    fn enqueue<'r>(&mut self, rows: impl Iterator<Item = &'r QueuedCopy>) {
         let queued = self.for_point.iter().chain(&self.queued);
         let queued: HashSet<BlobId> = queued.map(|it| it.blob).collect();
         let new = rows.filter(|it| Some(it.cursor()) <= self.head && !queued.contains(&it.blob));

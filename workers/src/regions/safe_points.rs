@@ -328,7 +328,7 @@ impl Worker for SafePoints {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_metadata::snapshots::Kept;
+    use holdfast_metadata::snapshots::KeptVersions;
 
     use super::*;
 
@@ -351,7 +351,7 @@ mod tests {
             waits_for: None,
             is_outdated: false,
             dropped_ms: None,
-            kept: Kept { versions: 1, bytes },
+            kept: KeptVersions { versions: 1, bytes },
             changes: 1,
             lost: 0,
         }

@@ -16,8 +16,8 @@ use futures::stream::Peekable;
 use futures::{Stream, StreamExt as _, stream};
 use holdfast_digest::Hasher;
 use holdfast_erasure::{BlobStream, Blobs};
-use holdfast_metadata::regions::Turn;
-use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::regions::CopyPriority;
+use holdfast_metadata::regions::copying::QueuedCopy;
 use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_types::{BlobLocation, Region};
 use tokio::sync::SemaphorePermit;
@@ -49,7 +49,7 @@ pub(super) struct SourceError(String);
 /// A resumable, verified read of one blob from other regions.
 pub(super) struct Source<'c> {
     copying: &'c Copying,
-    pending_copy: &'c OwedCopy,
+    pending_copy: &'c QueuedCopy,
     /// Reads through the region's spool, unless this is a backfill or a retry.
     blobs: Blobs,
     places: Vec<BlobLocation>,
@@ -66,10 +66,10 @@ pub(super) struct Source<'c> {
 }
 
 impl<'c> Source<'c> {
-    pub(super) fn new(copying: &'c Copying, pending_copy: &'c OwedCopy) -> Self {
+    pub(super) fn new(copying: &'c Copying, pending_copy: &'c QueuedCopy) -> Self {
         // Bypass the spool: clients are unlikely to read a backfill's bytes soon, and a retry must
         // not get the same corrupt bytes again.
-        let is_backfill = copying.turn == Turn::Older && pending_copy.bucket > DEMAND_QUEUE;
+        let is_backfill = copying.turn == CopyPriority::Older && pending_copy.bucket > DEMAND_QUEUE;
         Self {
             copying,
             pending_copy,
@@ -309,7 +309,7 @@ fn failures(failed: &[Region], location: &BlobLocation) -> usize {
 }
 
 /// Returns the error message for a blob whose source regions are all unreachable.
-pub(super) fn unreachable_message(pending_copy: &OwedCopy) -> String {
+pub(super) fn unreachable_message(pending_copy: &QueuedCopy) -> String {
     let regions: Vec<&str> = pending_copy
         .places
         .iter()

@@ -10,8 +10,8 @@ use futures::TryStreamExt as _;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CopyObject, ReportDebts};
 use holdfast_metadata::model::{Attributes, BucketId, Debt, DebtKind, OpId, Policy, PolicyRegion};
-use holdfast_metadata::placement::reencode::Begun;
-use holdfast_metadata::regions::{BeginCopy, Turn};
+use holdfast_metadata::placement::reencode::BeginOutcome;
+use holdfast_metadata::regions::{BeginCopy, CopyPriority};
 use holdfast_metadata::snapshots::LaterProtection;
 use holdfast_storage_node::memory::MemoryFault;
 use holdfast_types::{
@@ -208,9 +208,9 @@ async fn what_an_attempt_leaves_that_dies_is_removed_and_the_next_one_is_whole()
         targets: vec![target],
     };
     let first = world.metadata.begin_copies(vec![begin()]).await.unwrap()[0];
-    assert_eq!(first, Begun::Generation(Generation(1)));
+    assert_eq!(first, BeginOutcome::Generation(Generation(1)));
     let second = world.metadata.begin_copies(vec![begin()]).await.unwrap()[0];
-    assert_eq!(second, Begun::Generation(Generation(2)));
+    assert_eq!(second, BeginOutcome::Generation(Generation(2)));
 
     rounds(&mut copier(&world)).await;
     let here = places(&world, blob).await.pop().unwrap();
@@ -218,7 +218,7 @@ async fn what_an_attempt_leaves_that_dies_is_removed_and_the_next_one_is_whole()
     // A later attempt is told that no copy is needed.
     assert_eq!(
         world.metadata.begin_copies(vec![begin()]).await.unwrap()[0],
-        Begun::Gone
+        BeginOutcome::Gone
     );
     world.clock.advance_ms(3 * HOUR_MS);
     rounds(&mut repairer(&world)).await;
@@ -305,8 +305,8 @@ async fn what_is_still_to_come_is_not_forgotten_by_who_read_an_older_policy() {
     copy_to(&world, &[WEST], None).await;
     let blob = world.put("film").await;
     let (metadata, region) = (&world.metadata, west());
-    metadata.forget_owed(blob).await.unwrap();
-    let forget = || metadata.forget_unwanted("default", &region);
+    metadata.cancel_pending_copy(blob).await.unwrap();
+    let forget = || metadata.cancel_unwanted_copies("default", &region);
     forget().await.unwrap();
     assert_eq!(owed_blobs(&world).await, 1);
     copy_to(&world, &[], None).await;
@@ -369,8 +369,8 @@ async fn each_is_tried_before_any_is_tried_again() {
         wanted.push(world.put(&format!("film {number}")).await);
     }
     // Additional empty lists make the pages short.
-    let mut lists = world.metadata.owed_lists().await.unwrap();
-    lists.extend((100..200).map(|bucket| (BucketId(bucket), Turn::Older)));
+    let mut lists = world.metadata.copy_queues().await.unwrap();
+    lists.extend((100..200).map(|bucket| (BucketId(bucket), CopyPriority::Older)));
     let (mut queue, mut taken) = (queue::Queue::default(), Vec::new());
     for passes in 1..=2 {
         queue.set_lists(lists.clone());
@@ -449,7 +449,10 @@ async fn a_lost_object_can_have_the_version_before_again() {
     let metadata = &world.metadata;
     // The state before a region is forgotten: no policy names it, and no copies are pending.
     copy_to(&world, &[], None).await;
-    metadata.forget_unwanted("default", &west()).await.unwrap();
+    metadata
+        .cancel_unwanted_copies("default", &west())
+        .await
+        .unwrap();
     assert_eq!(owed_blobs(&world).await, 0);
     clean_up(&world).await;
     let (bucket, keys) = (

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::try_join;
 use holdfast_erasure::Blobs;
-use holdfast_metadata::regions::Turn;
+use holdfast_metadata::regions::CopyPriority;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::{Backoff, Cooldowns};
 use holdfast_types::BlobId;
@@ -140,13 +140,13 @@ impl Transfers {
         let count_workers = self.offers.count_workers(metadata).map(Ok);
         let settings = try_join(self.shared.refresh(metadata), count_workers);
         if !self.in_progress.is_empty() {
-            let (lists, _) = try_join(metadata.owed_lists(), settings).await?;
+            let (lists, _) = try_join(metadata.copy_queues(), settings).await?;
             self.queue.set_lists(lists);
             return Ok(());
         }
         // An idle worker needs only one query. The first pages share a round trip with the
         // settings.
-        let lists = metadata.owed_lists().await?;
+        let lists = metadata.copy_queues().await?;
         let has_work = !lists.is_empty();
         self.queue.set_lists(lists);
         if has_work {
@@ -202,7 +202,7 @@ impl Transfers {
             return;
         };
         let mut offers = Vec::new();
-        let is_shared = |turn| turn != Turn::Awaited;
+        let is_shared = |turn| turn != CopyPriority::Awaited;
         // Without helpers, an offer only delays its copies.
         let has_helpers = self.offers.are_claimed();
         let take = |backlog: &mut Backlog| match has_helpers {

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease, WorkerLease};
+use holdfast_metadata::cluster::lease::{Fence, LeaseResponse, TakeLease, WorkerLease};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use parking_lot::{Mutex, MutexGuard};
@@ -201,7 +201,7 @@ impl Leases {
         }
         let stale_leases_ended = &self.0.stale_leases_ended;
         stale_leases_ended
-            .get_or_try_init(|| self.0.metadata.end_leases_of_the_dead())
+            .get_or_try_init(|| self.0.metadata.end_leases_of_earlier_processes())
             .await?;
         if previous.is_none()
             && let Some(theirs) = self.held_by_another(lease).await?
@@ -219,7 +219,7 @@ impl Leases {
         };
         let good_until = requested_at + self.0.terms.term;
         match self.0.metadata.take_lease(take).await? {
-            LeaseAnswer::Ours {
+            LeaseResponse::Ours {
                 generation,
                 since_ms,
             } => {
@@ -243,7 +243,7 @@ impl Leases {
                 *lease.term() = Some(term.clone());
                 Ok(term.ours())
             }
-            LeaseAnswer::Theirs {
+            LeaseResponse::Theirs {
                 holder_name,
                 since_ms,
                 left_ms,

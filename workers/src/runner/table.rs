@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::cluster::drives::WorkerOrders;
+use holdfast_metadata::cluster::drives::WorkerSettings;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -182,7 +182,7 @@ impl WorkerTable {
     /// is ignored, because it could undo the new order.
     pub(super) async fn adopt(
         &self,
-        read: impl Future<Output = Result<Vec<WorkerOrders>, MetadataError>>,
+        read: impl Future<Output = Result<Vec<WorkerSettings>, MetadataError>>,
     ) -> Result<(), MetadataError> {
         let ended_before = self.0.lock().saves_ended;
         let stored = read.await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_types::{DriveId, DriveState, FragmentStore as _};
 use holdfast_workers::{
-    Census, Drainer, Inventory, InventoryReport, LostDrives, Patience, Progress, Rebalancer,
+    Census, Drainer, Inventory, InventoryReport, InventoryTiming, LostDrives, Progress, Rebalancer,
     RepairHandle, Repairer, Risk, Worker as _, WorkerConfig,
 };
 
@@ -196,7 +196,7 @@ impl Store {
                 clock,
                 ..
             } = process;
-            let patience = Patience::from(&WorkerConfig::default());
+            let patience = InventoryTiming::from(&WorkerConfig::default());
             let (mut inventory, report) = Inventory::new(
                 metadata.clone(),
                 fragments.clone(),

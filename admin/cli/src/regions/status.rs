@@ -14,7 +14,7 @@ use holdfast_admin_api::regions::{LagView, ReplicationView};
 use holdfast_admin_api::status::UnreadableView;
 use holdfast_admin_api::storage::policies::DemandUsageView;
 use holdfast_admin_api::units::{bytes, duration};
-use holdfast_model::regions::MOST_LOST_COUNTED;
+use holdfast_model::regions::MAX_LOST_COUNTED;
 
 use super::safe_points;
 use crate::regions::pin;
@@ -29,7 +29,7 @@ pub(super) fn describe(view: &ReplicationView) -> String {
         lines.push("no replication backlog".to_owned());
     }
     if view.lost_versions > 0 {
-        let at_least = if view.lost_versions < MOST_LOST_COUNTED {
+        let at_least = if view.lost_versions < MAX_LOST_COUNTED {
             ""
         } else {
             "at least "

@@ -14,7 +14,7 @@ use holdfast_admin_api::api::GetHealth;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess, ServiceReport};
+use holdfast_metadata::cluster::{ClusterProcess, ProcessHeartbeat, ProcessRole, ServiceReport};
 use holdfast_types::Region;
 use http::Request;
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ pub(super) struct PeerReport {
 #[boxed]
 pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
     let health = &facts.requests;
-    let mut gateways: Vec<SeenProcess> = Vec::new();
+    let mut gateways: Vec<ProcessHeartbeat> = Vec::new();
     loop {
         sleep(health.probe_interval()).await;
         let rows = timeout(QUERY_LIMIT, metadata.processes()).await;
@@ -70,7 +70,7 @@ pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
     }
 }
 
-fn check_region(facts: &AdminFacts, rows: &[SeenProcess]) {
+fn check_region(facts: &AdminFacts, rows: &[ProcessHeartbeat]) {
     let direct = facts.requests.direct_reports(&facts.region);
     let reports = without_replaced(rows).into_iter().filter_map(|row| {
         let process = &row.process;
@@ -82,7 +82,7 @@ fn check_region(facts: &AdminFacts, rows: &[SeenProcess]) {
     facts.requests.note_gateways(&Vec::from_iter(reports));
 }
 
-fn check_own_clock(facts: &AdminFacts, rows: &[SeenProcess], database_ms: u64) {
+fn check_own_clock(facts: &AdminFacts, rows: &[ProcessHeartbeat], database_ms: u64) {
     let health = &facts.requests;
     let mut skews = skews(rows, database_ms).into_iter();
     let is_wrong = skews.any(|it| it.process.name == health.name && it.should_leave());
@@ -96,7 +96,7 @@ fn check_own_clock(facts: &AdminFacts, rows: &[SeenProcess], database_ms: u64) {
 
 /// Returns the other gateways that sent a heartbeat while this process ran. Older rows may come
 /// from a restored database, with the addresses of another cluster.
-fn other_gateways(facts: &AdminFacts, mut rows: Vec<SeenProcess>) -> Vec<SeenProcess> {
+fn other_gateways(facts: &AdminFacts, mut rows: Vec<ProcessHeartbeat>) -> Vec<ProcessHeartbeat> {
     rows.retain(|it| {
         it.process.role == ProcessRole::Gateway
             && it.process.name != facts.requests.name

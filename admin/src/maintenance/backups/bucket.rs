@@ -105,11 +105,11 @@ impl Backups {
     }
 
     async fn write_manifest(&self, manifest: Manifest) -> Result<(), String> {
-        let shelves = self.shelves();
+        let file_stores = self.file_stores();
         let size = journal_size::required(&self.metadata).await;
         let may_lose = size.map_err(|error| error.to_string())?.layout.m();
-        let needed = shelves.len().min(usize::from(may_lose) + 1);
-        let posted = tokio::task::spawn_blocking(move || manifest.post(&shelves));
+        let needed = file_stores.len().min(usize::from(may_lose) + 1);
+        let posted = tokio::task::spawn_blocking(move || manifest.post(&file_stores));
         let (written, failed) = posted.await.map_err(|error| error.to_string())?;
         for cause in &failed {
             tracing::warn!("can't write a backup's manifest to a drive: {cause}");
@@ -138,8 +138,8 @@ impl Backups {
         if self.metadata.reconcile_pending().await?.is_some() {
             return Ok(());
         }
-        let shelves = self.shelves();
-        let read = shelves.clone();
+        let file_stores = self.file_stores();
+        let read = file_stores.clone();
         let manifests = tokio::task::spawn_blocking(move || Manifests::read(&read)).await?;
         let pinned = self.metadata.backups().await?;
         let now_ms = self.metadata.trusted_ms();
@@ -148,13 +148,13 @@ impl Backups {
                 .iter()
                 .any(|backup| backup.id == manifest.backup && backup.expires_ms > now_ms);
             let is_needed = is_pinned || self.is_referenced(&manifest).await?;
-            let shelves = shelves.clone();
+            let file_stores = file_stores.clone();
             tokio::task::spawn_blocking(move || {
                 if is_needed {
                     // A drive that fails now is retried in the next pass.
-                    let _result = manifest.post(&shelves);
+                    let _result = manifest.post(&file_stores);
                 } else {
-                    Manifests::remove(&shelves, manifest.backup);
+                    Manifests::remove(&file_stores, manifest.backup);
                 }
             })
             .await?;

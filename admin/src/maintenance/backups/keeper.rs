@@ -45,8 +45,11 @@ pub struct Backups {
 
 impl Backups {
     /// Returns each drive's file store for the manifests that locate backups in buckets.
-    pub(super) fn shelves(&self) -> Vec<Arc<dyn FileStore>> {
-        self.upkeep.drives.host.shelves(FileStoreFolder::Backups)
+    pub(super) fn file_stores(&self) -> Vec<Arc<dyn FileStore>> {
+        self.upkeep
+            .drives
+            .host
+            .file_stores(FileStoreFolder::Backups)
     }
 
     /// Takes a backup. It runs to completion even if the caller stops waiting.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::settings::https::{HttpsServerView, HttpsView, NewCertificate};
-use holdfast_metadata::cluster::{HttpsReport, ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{HttpsReport, ProcessHeartbeat, ProcessRole};
 use holdfast_net::server::{Replacement, Tls, TlsPair};
 
 use super::Expiry;
@@ -21,7 +21,7 @@ async fn show(catalog: &Catalog, _: &Call<api::GetHttps>) -> Reply<HttpsView> {
     Ok(HttpsView { servers })
 }
 
-fn servers(catalog: &Catalog, mut rows: Vec<SeenProcess>) -> Vec<HttpsServerView> {
+fn servers(catalog: &Catalog, mut rows: Vec<ProcessHeartbeat>) -> Vec<HttpsServerView> {
     let view = |address: String, report: Option<HttpsReport>| HttpsServerView {
         address,
         fingerprint: report.as_ref().map(|it| it.fingerprint.clone()),
@@ -38,7 +38,7 @@ fn servers(catalog: &Catalog, mut rows: Vec<SeenProcess>) -> Vec<HttpsServerView
             && (is_https || it.process.role == ProcessRole::Gateway)
     });
     // The name ends with the host, which distinguishes listeners on loopback.
-    let listener = |it: &SeenProcess| {
+    let listener = |it: &ProcessHeartbeat| {
         let host = it.process.name.rsplit(' ').next().map(str::to_owned);
         (it.process.admin_address.clone(), host)
     };

@@ -11,7 +11,7 @@ use axum::body::{Body, to_bytes};
 use bytes::Bytes;
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::cluster::SeenProcess;
+use holdfast_metadata::cluster::ProcessHeartbeat;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_net::server::{Replacement, RequestId, Tls};
 use http::{Request, Response};
@@ -58,7 +58,7 @@ impl Https {
         let Ok(Ok(mut rows)) = timeout(TIMEOUT, metadata.processes()).await else {
             return;
         };
-        let version = |it: &SeenProcess| it.process.https.as_ref()?.replacement.clone();
+        let version = |it: &ProcessHeartbeat| it.process.https.as_ref()?.replacement.clone();
         rows.retain(|it| version(it) > self.version());
         rows.sort_by_key(|it| (!it.may_serve(), Reverse(version(it)), it.seen_ms_ago));
         rows.dedup_by_key(|it| it.process.admin_address.clone());

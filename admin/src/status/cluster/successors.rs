@@ -7,7 +7,7 @@
 
 use std::cmp::Reverse;
 
-use holdfast_metadata::cluster::{FolderReport, SeenProcess};
+use holdfast_metadata::cluster::{FolderReport, ProcessHeartbeat};
 
 use super::HEARTBEAT_LIMIT_MS;
 
@@ -16,14 +16,14 @@ use super::HEARTBEAT_LIMIT_MS;
 const STARTED_TOGETHER_MS: u64 = 10_000;
 
 /// Returns the rows that have no successor.
-pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
+pub(crate) fn without_replaced(rows: &[ProcessHeartbeat]) -> Vec<&ProcessHeartbeat> {
     let mut remaining = Vec::from_iter(rows);
     remaining.retain(|old| {
         !rows
             .iter()
             .any(|new| replaces(new, old) || is_restart(new, old))
     });
-    let has_taken_an_address = |new: &SeenProcess| {
+    let has_taken_an_address = |new: &ProcessHeartbeat| {
         rows.iter()
             .any(|old| replaces(new, old) && !have_one_folder(new, old))
     };
@@ -42,9 +42,9 @@ pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
 
 /// Returns whether `new` is a later start of `old`, judging by the address: two processes can't
 /// have the same listener at the same time.
-pub(super) fn replaces(new: &SeenProcess, old: &SeenProcess) -> bool {
+pub(super) fn replaces(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
     // The name is `process PID on HOST`.
-    let host = |it: &SeenProcess| it.process.name.rsplit(' ').next().map(str::to_owned);
+    let host = |it: &ProcessHeartbeat| it.process.name.rsplit(' ').next().map(str::to_owned);
     let address = &old.process.admin_address;
     let is_loopback = address.contains("//127.") || address.contains("//[::1]");
     new.seen_ms_ago < old.seen_ms_ago
@@ -55,14 +55,14 @@ pub(super) fn replaces(new: &SeenProcess, old: &SeenProcess) -> bool {
 
 /// Returns whether `new` is a restart of `old`, judging by the data folder. Cloned machines have
 /// the same folder id, so the start time is checked too.
-fn is_restart(new: &SeenProcess, old: &SeenProcess) -> bool {
+fn is_restart(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
     let start_ms_ago = folder(new).map(|it| it.held_ms.saturating_add(new.seen_ms_ago));
     have_one_folder(new, old) && follows(new, start_ms_ago, old)
 }
 
 /// Returns whether `new` first joined the cluster after `old` died, and was not deployed together
 /// with it.
-fn stands_in_for(new: &SeenProcess, old: &SeenProcess) -> bool {
+fn stands_in_for(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
     let began_ms_ago = first_start_ms_ago(new);
     let starts = began_ms_ago.zip(first_start_ms_ago(old));
     follows(new, began_ms_ago, old)
@@ -71,21 +71,21 @@ fn stands_in_for(new: &SeenProcess, old: &SeenProcess) -> bool {
 
 /// Returns whether `old` is dead, and `new` has the same role and region and began after the last
 /// heartbeat of `old`.
-fn follows(new: &SeenProcess, began_ms_ago: Option<u64>, old: &SeenProcess) -> bool {
+fn follows(new: &ProcessHeartbeat, began_ms_ago: Option<u64>, old: &ProcessHeartbeat) -> bool {
     old.seen_ms_ago > HEARTBEAT_LIMIT_MS
         && began_ms_ago.is_some_and(|it| it < old.seen_ms_ago)
         && new.process.role == old.process.role
         && new.process.region == old.process.region
 }
 
-fn first_start_ms_ago(row: &SeenProcess) -> Option<u64> {
+fn first_start_ms_ago(row: &ProcessHeartbeat) -> Option<u64> {
     folder(row).map(|it| it.age_ms.saturating_add(row.seen_ms_ago))
 }
 
-fn have_one_folder(a: &SeenProcess, b: &SeenProcess) -> bool {
+fn have_one_folder(a: &ProcessHeartbeat, b: &ProcessHeartbeat) -> bool {
     folder(a).zip(folder(b)).is_some_and(|(a, b)| a.id == b.id)
 }
 
-const fn folder(row: &SeenProcess) -> Option<&FolderReport> {
+const fn folder(row: &ProcessHeartbeat) -> Option<&FolderReport> {
     row.process.storage.data_folder.as_ref()
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
+use holdfast_metadata::cluster::{ClusterProcess, ProcessHeartbeat};
 use holdfast_s3::sigv4::MAX_CLOCK_SKEW_SECS;
 
 use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
@@ -33,12 +33,12 @@ impl Skew<'_> {
 }
 
 /// Returns the time on a running process's machine at the moment its row was read.
-pub(crate) fn clock_ms(row: &SeenProcess) -> Option<u64> {
+pub(crate) fn clock_ms(row: &ProcessHeartbeat) -> Option<u64> {
     let reported_ms = row.process.service.clock_ms?;
     (row.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS).then_some(reported_ms + row.seen_ms_ago)
 }
 
-pub(crate) fn skews(rows: &[SeenProcess], database_ms: u64) -> Vec<Skew<'_>> {
+pub(crate) fn skews(rows: &[ProcessHeartbeat], database_ms: u64) -> Vec<Skew<'_>> {
     // A process with two roles has two rows and one vote.
     let clocks: BTreeMap<_, _> = rows
         .iter()

@@ -83,7 +83,7 @@ pub trait DriveHost: Send + Sync + 'static {
 
     /// Returns each drive's store of small files in the given folder. The stores are for threads
     /// that may block.
-    fn shelves(&self, _: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
+    fn file_stores(&self, _: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         Vec::new()
     }
 }

@@ -172,8 +172,8 @@ impl DriveHost for LocalDrives {
         self.store.stats_and_scrubs()
     }
 
-    fn shelves(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
-        self.store.shelves(folder)
+    fn file_stores(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
+        self.store.file_stores(folder)
     }
 }
 

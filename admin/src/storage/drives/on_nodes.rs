@@ -44,7 +44,7 @@ impl DriveHost for NodeDrives {
         if let Err(error) = read_members(&self.metadata, &self.store).await {
             tracing::debug!("can't reload the drive list now, will retry: {error}");
         }
-        self.store.look_at_new_members().await;
+        self.store.poll_new_members().await;
     }
 
     fn drives(&self) -> Vec<Drive> {
@@ -178,7 +178,7 @@ impl DriveHost for NodeDrives {
     }
 
     /// Nodes store backup manifests for other processes, and no other small files.
-    fn shelves(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
+    fn file_stores(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         match folder {
             FileStoreFolder::Backups => self.store.slips(),
             FileStoreFolder::Metadata | FileStoreFolder::Fence | FileStoreFolder::Journal => {

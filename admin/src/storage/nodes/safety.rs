@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use holdfast_admin_api::units::count;
 use holdfast_erasure::forecast::what_if::{Writes, as_if_well};
 use holdfast_metadata::cluster::drives::DriveDuty;
-use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{ProcessHeartbeat, ProcessRole};
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
@@ -94,7 +94,7 @@ impl NodeSet {
         Ok((survey, views))
     }
 
-    fn is_own_gateway(&self, seen: &SeenProcess) -> bool {
+    fn is_own_gateway(&self, seen: &ProcessHeartbeat) -> bool {
         let region = seen.process.region.as_ref().unwrap_or(&self.first_region);
         seen.process.role == ProcessRole::Gateway
             && seen.seen_ms_ago < GATEWAY_TIMEOUT_MS
@@ -102,7 +102,7 @@ impl NodeSet {
     }
 }
 
-fn reaches(gateway: &SeenProcess, node: &NodeView) -> bool {
+fn reaches(gateway: &ProcessHeartbeat, node: &NodeView) -> bool {
     gateway.process.reaches.contains(&node.node)
         && gateway.seen_ms_ago + NOTICED_MS <= node.running_ms
 }

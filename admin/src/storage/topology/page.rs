@@ -91,7 +91,7 @@ fn state(drives: &[DriveView]) -> UnitState {
     let states = || counted.clone().map(|it| it.state);
     if !states().any(DriveState::readable) {
         UnitState::Offline
-    } else if !states().all(DriveState::is_well) {
+    } else if !states().all(DriveState::is_online_or_draining) {
         UnitState::Degraded
     } else if states().any(|it| it == DriveState::Draining) {
         UnitState::Draining

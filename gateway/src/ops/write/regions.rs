@@ -68,7 +68,7 @@ impl Handler {
                 return Ok(());
             };
             if !is_queued {
-                let queued = self.metadata.owe_early(bucket.id, &unmet);
+                let queued = self.metadata.queue_awaited_copies(bucket.id, &unmet);
                 queued.await.map_err(|e| target.error(e))?;
                 is_queued = true;
             }

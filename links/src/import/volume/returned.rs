@@ -11,7 +11,7 @@
 //! MinIO's last run once the conflict is resolved.
 
 use futures::FutureExt;
-use holdfast_metadata::imports::{KeyState, Seen, Sighting};
+use holdfast_metadata::imports::{KeyState, RecordReason, SourceState};
 use holdfast_metadata::links::{
     Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
 };
@@ -55,7 +55,7 @@ struct Dispute {
     /// MinIO's versions that were deleted here.
     removed: Vec<Version>,
     /// Copies whose tags or lock were changed here, each with MinIO's.
-    relabelled: Vec<(Version, Seen)>,
+    relabelled: Vec<(Version, SourceState)>,
     /// MinIO's versions that have an unchanged or relabelled copy here.
     copied: Vec<VersionId>,
 }
@@ -108,7 +108,7 @@ impl Engine {
             Ok(None) => source.stamp(),
             _ => "",
         };
-        sync.mark(stamp, Sighting::First).await
+        sync.mark(stamp, RecordReason::First).await
     }
 }
 
@@ -144,7 +144,7 @@ impl KeySync<'_> {
         let mut has_record = record.is_some();
         if self.source.has_unresolved_change(&state) {
             if let Some(dispute) = self.dispute(&state).await? {
-                self.mark("", Sighting::First).await?;
+                self.mark("", RecordReason::First).await?;
                 let difference = dispute.difference(self.key, record);
                 let reason = difference.reason.clone();
                 match (metadata.record_difference(pair, difference).await?, space) {
@@ -158,7 +158,7 @@ impl KeySync<'_> {
                 self.record_minio_versions(&dispute).await?;
                 has_record = true;
             }
-            self.mark(self.source.stamp(), Sighting::Latest).await?;
+            self.mark(self.source.stamp(), RecordReason::Latest).await?;
         }
         if !has_record {
             return Ok(AfterReturn::Unaffected);
@@ -183,12 +183,12 @@ impl KeySync<'_> {
         })
     }
 
-    async fn mark(&self, stamp: &str, sighting: Sighting) -> Result<()> {
+    async fn mark(&self, stamp: &str, sighting: RecordReason) -> Result<()> {
         let mark_version =
             Version::at_source(self.source.bucket, self.key, VersionId(MARK.to_owned()));
-        let seen = Seen {
+        let seen = SourceState {
             etag: stamp.to_owned(),
-            ..Seen::default()
+            ..SourceState::default()
         };
         let metadata = &self.engine.metadata;
         Ok(metadata
@@ -265,7 +265,7 @@ impl KeySync<'_> {
     }
 
     /// Returns MinIO's tags and lock of a version, if they differ from those of its copy.
-    async fn other_labels(&self, own: &Version) -> Result<Option<Seen>> {
+    async fn other_labels(&self, own: &Version) -> Result<Option<SourceState>> {
         if own.is_delete_marker {
             return Ok(None);
         }
@@ -319,11 +319,13 @@ impl KeySync<'_> {
         let hidden = dispute.theirs.iter().filter(|it| {
             (it.is_current || it.version_id.is_null()) && !dispute.copied.contains(&it.version_id)
         });
-        let mut all: Vec<_> = hidden.map(|it| (it.clone(), Seen::from(it))).collect();
+        let mut all: Vec<_> = hidden
+            .map(|it| (it.clone(), SourceState::from(it)))
+            .collect();
         all.extend(dispute.relabelled.clone());
         for (version, seen) in all {
             let metadata = &self.engine.metadata;
-            (metadata.record_import_seen(&version, seen, Sighting::Latest)).await?;
+            (metadata.record_import_seen(&version, seen, RecordReason::Latest)).await?;
         }
         Ok(())
     }

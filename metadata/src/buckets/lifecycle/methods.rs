@@ -72,7 +72,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`. The entry then stays due, and the call is safe to
     /// repeat.
     #[boxed]
-    pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleOutcome> {
+    pub async fn apply_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleOutcome> {
         match due.subject {
             LifecycleSubject::Version => {
                 self.run(ApplyToVersion {

@@ -112,7 +112,7 @@ pub(crate) fn by_name(name: &str) -> Statement<'_> {
 }
 
 async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
-    let row = locks::fetch_under(tx, Lock::policy(name).alone(), by_name(name)).await?;
+    let row = locks::fetch_under(tx, Lock::policy(name).exclusive(), by_name(name)).await?;
     row.ok_or(MetadataError::NotFound("policy"))?.json(0)
 }
 
@@ -122,7 +122,8 @@ async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
 /// `NoSuchBucket`; `NotFound` if there is no such policy.
 #[command(shapes_new_bytes)]
 pub async fn set_bucket_policy(tx: &mut Tx<'_>, bucket: &str, policy: &str) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;
+    tx.fetch_in_turn(&[Lock::bucket(bucket).exclusive()])
+        .await?;
     require(tx, policy).await?;
     let changed = tx
         .execute(
@@ -133,7 +134,7 @@ pub async fn set_bucket_policy(tx: &mut Tx<'_>, bucket: &str, policy: &str) -> R
     if changed == 0 {
         return Err(MetadataError::NoSuchBucket);
     }
-    backfill::begin_anew_in(tx, bucket).await?;
+    backfill::restart_for_bucket(tx, bucket).await?;
     Ok(())
 }
 

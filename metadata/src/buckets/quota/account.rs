@@ -8,7 +8,7 @@ use holdfast_identity::AccountId;
 use holdfast_metadata_macros::{command, query};
 
 use crate::error::{MetadataError, Result};
-use crate::model::{AccountRoom, AccountUsage, Quota, Usage};
+use crate::model::{AccountUsage, Quota, RemainingQuota, Usage};
 use crate::sql::{Row, Tx, values};
 
 /// An SQL expression: the sum of `$amount` in `$table` over the buckets of the row `accounts`.
@@ -69,12 +69,12 @@ macro_rules! room_columns {
 pub(crate) use room_columns;
 
 /// Reads [`room_columns!`], which start at `first`.
-pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom> {
+pub(crate) fn read_room(row: &Row, first: usize) -> Result<RemainingQuota> {
     let remaining = |column| {
         let remaining = row.optional_signed(column)?;
         Ok::<_, MetadataError>(remaining.map(|remaining| remaining.max(0).unsigned_abs()))
     };
-    Ok(AccountRoom {
+    Ok(RemainingQuota {
         bytes: remaining(first)?,
         objects: remaining(first + 1)?,
     })

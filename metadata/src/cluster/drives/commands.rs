@@ -14,7 +14,7 @@
 use holdfast_metadata_macros::command;
 use holdfast_types::DriveId;
 
-use crate::cluster::drives::{DriveDuty, OrdersChange};
+use crate::cluster::drives::{DriveDuty, WorkerSettingsChange};
 use crate::error::{MetadataError, Result};
 use crate::placement::strays;
 use crate::sql::{Dialect, Tx, values};
@@ -90,8 +90,8 @@ pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) 
 
 /// Stores an operator's settings for the workers with one name.
 #[command]
-pub async fn put_worker_orders(tx: &mut Tx<'_>, orders: OrdersChange) -> Result<()> {
-    let OrdersChange {
+pub async fn put_worker_settings(tx: &mut Tx<'_>, orders: WorkerSettingsChange) -> Result<()> {
+    let WorkerSettingsChange {
         name,
         pace_percent,
         paused,

@@ -4,7 +4,7 @@
 use holdfast_metadata_macros::query;
 use holdfast_types::{Drive, DriveClass, DriveId};
 
-use crate::cluster::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
+use crate::cluster::drives::{DriveDuty, DriveRecord, Running, WorkerSettings};
 use crate::error::{MetadataError, Result};
 use crate::objects::locks::transaction_id;
 use crate::sql::{Row, Tx, oldest_running, values};
@@ -67,7 +67,7 @@ pub async fn running(tx: &mut Tx<'_>) -> Result<Running> {
 
 /// Returns the operators' settings for workers, in name order.
 #[query]
-pub async fn worker_orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
+pub async fn worker_orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerSettings>> {
     let rows = tx
         .fetch(
             "SELECT name, pace_percent, paused FROM worker_orders ORDER BY name",
@@ -77,7 +77,7 @@ pub async fn worker_orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
     rows.iter()
         .map(|row| {
             let pace_percent: u8 = row.small(1)?;
-            Ok(WorkerOrders {
+            Ok(WorkerSettings {
                 name: row.text(0)?,
                 pace_percent: (pace_percent > 0).then_some(pace_percent),
                 paused: row.truth(2)?,

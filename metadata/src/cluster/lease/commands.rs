@@ -9,7 +9,7 @@ use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::cluster::lease::queries::{LeaseRow, read_lease};
-use crate::cluster::lease::{Fence, LeaseAnswer, TakeLease};
+use crate::cluster::lease::{Fence, LeaseResponse, TakeLease};
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::objects::locks::{self, Lock};
@@ -26,15 +26,15 @@ macro_rules! lease_row {
 
 #[boxed]
 impl Apply for TakeLease {
-    type Outcome = LeaseAnswer;
+    type Outcome = LeaseResponse;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseAnswer> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseResponse> {
         // Read without a lock, so that a process waiting for the lease does not block the holder's
         // commands.
         if let Some(seen) = read_row(tx, &self.name).await? {
             let now_ms = tx.database_now_ms().await?;
             if self.kept == Some(seen.generation) && self.keep(tx, now_ms).await? {
-                return Ok(LeaseAnswer::Ours {
+                return Ok(LeaseResponse::Ours {
                     generation: seen.generation,
                     since_ms: seen.since_ms,
                 });
@@ -53,7 +53,7 @@ impl Apply for TakeLease {
         // Renewing, ending and raising a lease lock only the row. Lock the row too, so that none of
         // them runs between this read and the update.
         let locked = Statement::new(concat!(lease_row!(), " FOR UPDATE"), values![&self.name]);
-        let row = locks::fetch_under(tx, Lock::lease(&self.name).alone(), locked).await?;
+        let row = locks::fetch_under(tx, Lock::lease(&self.name).exclusive(), locked).await?;
         let locked = read_lease(&row.ok_or(MetadataError::NotFound("lease"))?, 0)?;
         // Read the time after locking, because the lock may have taken a while.
         let now_ms = tx.database_now_ms().await?;
@@ -74,7 +74,7 @@ impl Apply for TakeLease {
             ],
         )
         .await?;
-        Ok(LeaseAnswer::Ours {
+        Ok(LeaseResponse::Ours {
             generation,
             since_ms: now_ms,
         })

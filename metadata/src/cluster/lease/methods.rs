@@ -7,7 +7,7 @@ use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::cluster::lease::commands::{EndLeases, RenewLeases};
-use crate::cluster::lease::{Fence, LeaseAnswer, TakeLease};
+use crate::cluster::lease::{Fence, LeaseResponse, TakeLease};
 use crate::engine::apply::Apply;
 use crate::engine::job::Job;
 use crate::engine::sole_server::{Sharing, SoleServer};
@@ -65,7 +65,7 @@ impl Metadata {
     /// # Errors
     /// `InUse` or `InUseByCluster` if other processes are running. The error comes after a wait
     /// that is long enough for a killed process to disappear.
-    pub fn serve_alone(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
+    pub fn serve_exclusively(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
         Box::pin(async {
             let guard = self.inner.engine.serve(Sharing::Exclusive).await?;
             if guard.is_some()
@@ -78,12 +78,12 @@ impl Metadata {
         })
     }
 
-    /// Like `serve_alone`, for a process of a cluster, which shares the metadata with the others.
+    /// Like `serve_exclusively`, for a process of a cluster, which shares the metadata with the others.
     /// Only a standalone server is locked out.
     ///
     /// # Errors
     /// `InUse` if a standalone server is running.
-    pub fn serve_together(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
+    pub fn serve_shared(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
         Box::pin(self.inner.engine.serve(Sharing::Shared))
     }
 
@@ -99,7 +99,7 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`. After `OutcomeUnknown` the lease can be requested again.
     #[boxed]
-    pub async fn take_lease(&self, take: TakeLease) -> Result<LeaseAnswer> {
+    pub async fn take_lease(&self, take: TakeLease) -> Result<LeaseResponse> {
         self.run_unfenced(take).await
     }
 
@@ -128,7 +128,7 @@ impl Metadata {
     /// process now has exclusive access, so they are gone. Does nothing on a shared database, where
     /// other holders may be alive.
     #[boxed]
-    pub async fn end_leases_of_the_dead(&self) -> Result<()> {
+    pub async fn end_leases_of_earlier_processes(&self) -> Result<()> {
         if !self.is_embedded() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
-use crate::cluster::lease::{LeaseAnswer, WorkerLease};
+use crate::cluster::lease::{LeaseResponse, WorkerLease};
 use crate::error::Result;
 use crate::sql::{Row, Tx, values};
 
@@ -18,8 +18,8 @@ pub(crate) struct LeaseRow {
 
 impl LeaseRow {
     /// Builds the response for a process that is refused the lease.
-    pub(crate) fn refusal(self, now_ms: u64) -> LeaseAnswer {
-        LeaseAnswer::Theirs {
+    pub(crate) fn refusal(self, now_ms: u64) -> LeaseResponse {
+        LeaseResponse::Theirs {
             holder_name: self.holder_name,
             since_ms: self.since_ms,
             left_ms: self.until_ms.saturating_sub(now_ms),

@@ -7,7 +7,7 @@
 use holdfast_metadata_macros::command;
 
 use crate::cluster::master_keys::wrapping_key;
-use crate::cluster::{self, SeenProcess};
+use crate::cluster::{self, ProcessHeartbeat};
 use crate::error::{MetadataError, Result};
 use crate::identity::keys;
 use crate::model::{Rewrapped, Seal};
@@ -48,12 +48,15 @@ pub(crate) async fn retire_master_key(
 ) -> Result<bool> {
     let key = &key;
     let mut reads = Reads::new();
-    reads.extend([Lock::wrapping_key().alone(), Lock::master_key(key).alone()]);
+    reads.extend([
+        Lock::wrapping_key().exclusive(),
+        Lock::master_key(key).exclusive(),
+    ]);
     let retired = reads.add(is_retired(key));
     let row = tx.fetch_batch(&reads).await?.row(retired);
     row.ok_or(MetadataError::NotFound("master key"))?;
     let mut processes = cluster::queries::processes(tx).await?;
-    processes.retain(SeenProcess::may_serve);
+    processes.retain(ProcessHeartbeat::may_serve);
     let is_used = match retiring {
         Retiring::Lost => processes.iter().any(|it| it.process.has_master_key(key)),
         Retiring::Unused => {

@@ -10,7 +10,7 @@
 
 use crate::cluster::master_keys::commands::admit_master_keys;
 use crate::cluster::settings::commands::put_setting;
-use crate::cluster::{self, ClusterProcess, MasterKeysInUse, SeenProcess, settings};
+use crate::cluster::{self, ClusterProcess, MasterKeysInUse, ProcessHeartbeat, settings};
 use crate::error::Result;
 use crate::objects::locks::Lock;
 use crate::sql::{Reads, Row, Statement, Tx, values};
@@ -30,7 +30,8 @@ pub(crate) async fn was_unshared(tx: &mut Tx<'_>) -> Result<bool> {
 /// Records the operator's confirmation that stopped processes also have the master key. Does
 /// nothing while a running process lacks it.
 pub(crate) async fn confirm_shared(tx: &mut Tx<'_>) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
+    tx.fetch_in_turn(&[Lock::wrapping_key().exclusive()])
+        .await?;
     if !KeyFacts::read(tx).await?.is_unshared() {
         tx.execute("DELETE FROM settings WHERE name = $1", values![UNSHARED])
             .await?;
@@ -46,7 +47,8 @@ pub(crate) async fn decided(tx: &mut Tx<'_>) -> Result<Option<String>> {
 /// Chooses the wrapping key again, from the keys that the processes have reported.
 pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
     // Under this lock, a joining process is either seen here or sees the new choice.
-    tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
+    tx.fetch_in_turn(&[Lock::wrapping_key().exclusive()])
+        .await?;
     let facts = KeyFacts::read(tx).await?;
     if let Some(key) = facts.replacement() {
         admit_master_keys(tx, vec![key.clone()]).await?;
@@ -82,7 +84,7 @@ impl KeyFacts {
         let decided = decided.filter(|key| !is_retired(key));
         let processes =
             cluster::queries::read_processes(&fetched.take(processes), now_ms)?.into_iter();
-        let held = processes.filter(SeenProcess::may_serve).map(|seen| {
+        let held = processes.filter(ProcessHeartbeat::may_serve).map(|seen| {
             let keys = seen.process.master_keys.into_iter().flatten();
             keys.filter(|key| !is_retired(key)).collect()
         });

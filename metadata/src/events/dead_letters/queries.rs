@@ -47,7 +47,7 @@ pub async fn dead_letters_after(
 /// Returns the first letter after the cursor that is scheduled for a retry. Skips a letter if
 /// an earlier letter of the same key is also scheduled.
 #[query]
-pub async fn asked_dead_letter(
+pub async fn next_dead_letter_to_retry(
     tx: &mut Tx<'_>,
     webhook: &str,
     after: ChangeCursor,

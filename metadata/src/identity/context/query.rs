@@ -290,7 +290,7 @@ impl Parts {
                     if has_iam_limit || identity.user.is_some() {
                         KeyLimit::Policy(parsed.get(text, PolicyKind::Identity, access_key))
                     } else {
-                        KeyLimit::of_root_key(text)
+                        KeyLimit::from_root_key_policy(text)
                     }
                 });
             }

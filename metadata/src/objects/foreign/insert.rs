@@ -20,7 +20,7 @@ use crate::objects::versions::{KeyChange, Kind, Position};
 use crate::objects::{heads, locks, object_lock};
 use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
-use crate::regions::{StoredBytes, Turn, copying};
+use crate::regions::{CopyPriority, StoredBytes, copying};
 use crate::snapshots::forks::inherited_uid;
 use crate::sql::{Counts, Reads, Tx, Writes};
 use crate::{imports, links};
@@ -124,7 +124,7 @@ impl Apply for InsertForeign {
         let slot = match &foreign.arrival {
             Arrival::Import(import_position) => {
                 content.attributes.provenance = Some(Provenance::Import);
-                let seen = imports::Seen {
+                let seen = imports::SourceState {
                     etag: foreign.etag.clone(),
                     tags: content.attributes.tags.clone(),
                     lock: import_position.lock,
@@ -212,7 +212,7 @@ impl Apply for InsertForeign {
                 .unwrap_or_default(),
         );
         if let Some((complete, bytes)) = &parts {
-            writes.extend(copy_plan.stored(bytes, Turn::Written, tx.now_ms()));
+            writes.extend(copy_plan.stored(bytes, CopyPriority::Written, tx.now_ms()));
             writes.extend(complete.hand_over(&uid, &outcome, tx.now_ms()));
         }
         let mut changed = slot

@@ -28,7 +28,7 @@ use crate::objects::versions::{AffectedVersions, KeyChange, Kind};
 use crate::objects::{condition, heads, locks, object_lock};
 use crate::regions::copying::table::{CopyPlan, Policies};
 use crate::regions::destinations::Candidate;
-use crate::regions::{StoredBytes, Turn};
+use crate::regions::{CopyPriority, StoredBytes};
 use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::uploads::release::{self, KeyOrigin};
@@ -142,7 +142,10 @@ impl<'c> Commit<'c> {
                         statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))
                     }
                 }
-                statements.extend(key.owed.stored(&key.bytes, Turn::Written, tx.now_ms()));
+                statements.extend(
+                    key.owed
+                        .stored(&key.bytes, CopyPriority::Written, tx.now_ms()),
+                );
             }
             for change in &changes {
                 growth = growth.plus(change.growth());

@@ -24,7 +24,7 @@ use crate::objects::lookup::row_check::{self, Columns};
 use crate::objects::object_lock::{self, Unlocked};
 use crate::placement::reencode::layout_checks::ClassChange;
 use crate::regions::copying::table::{CopyPlan, Policies};
-use crate::regions::{StoredBytes, Turn};
+use crate::regions::{CopyPriority, StoredBytes};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
 use crate::uploads::release::KeyOrigin;
@@ -118,7 +118,7 @@ pub(crate) struct KeyChange<'c> {
     removed: Option<(Unlocked, Disposal)>,
     classes: Option<(ClassChange, Uuid)>,
     /// Copies to regions that need the version only after this change.
-    pub(super) copies: Option<(CopyPlan, StoredBytes, Turn)>,
+    pub(super) copies: Option<(CopyPlan, StoredBytes, CopyPriority)>,
 }
 
 impl<'c> KeyChange<'c> {

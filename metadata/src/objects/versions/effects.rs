@@ -23,7 +23,7 @@ use crate::model::{Attributes, Bucket, ChangeEvent, Logged, Version, Versioning}
 use crate::objects::heads;
 use crate::regions::copying::table::CopyPlan;
 use crate::regions::destinations::Candidate;
-use crate::regions::{StoredBytes, Turn, copying, fallbacks};
+use crate::regions::{CopyPriority, StoredBytes, copying, fallbacks};
 use crate::snapshots::undo_log;
 use crate::sql::{Statement, Tx, values};
 
@@ -279,14 +279,14 @@ pub(super) fn further_copies(
     old: &Version,
     new: &Attributes,
     edit: Edit<'_>,
-) -> Option<(CopyPlan, StoredBytes, Turn)> {
+) -> Option<(CopyPlan, StoredBytes, CopyPriority)> {
     let (policies, written_ms, priority) = match edit {
-        Tags(_, policies, _) => (policies, Some(old.last_modified_ms), Turn::Written),
+        Tags(_, policies, _) => (policies, Some(old.last_modified_ms), CopyPriority::Written),
         // An imported version counts as a new write, whatever its date.
-        SourceTags(_, policies) => (policies, None, Turn::Written),
+        SourceTags(_, policies) => (policies, None, CopyPriority::Written),
         // Use backfill priority, because a day's transitions come at once and must not delay the
         // copies of new writes.
-        Class(_, policies) => (policies, Some(old.last_modified_ms), Turn::Older),
+        Class(_, policies) => (policies, Some(old.last_modified_ms), CopyPriority::Older),
         // No filter selects by ACL.
         Acl(_) => return None,
     };

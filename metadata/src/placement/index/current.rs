@@ -9,7 +9,7 @@ use holdfast_types::{BlobId, FragmentIndex, Generation, Region};
 use crate::error::Result;
 use crate::placement::drive_numbers::PackedPlacement;
 use crate::placement::{BLOB, blob_list, debts, placements};
-use crate::repair::OwedFragment;
+use crate::repair::FragmentDebt;
 use crate::sql::{ListSql, Row, Tx, values};
 
 /// A placement of a live blob.
@@ -24,10 +24,10 @@ pub(crate) struct Placed {
     pub(crate) len: u64,
     pub(crate) placement: PackedPlacement,
     /// In the order of their indices, each with the number of the drive that it was meant for.
-    pub(crate) debts: Vec<(OwedFragment, u32)>,
+    pub(crate) debts: Vec<(FragmentDebt, u32)>,
 }
 
-type Debts = HashMap<(BlobId, String, Generation), Vec<(OwedFragment, u32)>>;
+type Debts = HashMap<(BlobId, String, Generation), Vec<(FragmentDebt, u32)>>;
 
 static PLACEMENTS: ListSql = ListSql::new(
     BLOB,
@@ -50,7 +50,7 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Cu
     let rows = tx.fetch(PLACEMENTS.text(dialect), values![&blobs]).await?;
     let mut debts = Debts::new();
     for row in tx.fetch(DEBTS.text(dialect), values![&blobs]).await? {
-        let debt = OwedFragment {
+        let debt = FragmentDebt {
             index: FragmentIndex(row.small(3)?),
             meant: None,
             kind: debts::kind(row.str(5)?)?,

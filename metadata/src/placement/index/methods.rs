@@ -18,7 +18,7 @@ use crate::placement::index::read::{self, SetRow};
 use crate::placement::index::update::UpdateIndex;
 use crate::placement::index::{MemberWalk, Members, PlacementSet, SetFilter, SetWalk, Stage};
 use crate::placement::placements::numbers;
-use crate::repair::{OwedBlob, OwedFragment};
+use crate::repair::{BlobWithDebts, FragmentDebt};
 
 /// Rows that one query of a walk reads.
 const PAGE: usize = 2000;
@@ -257,7 +257,7 @@ impl Metadata {
     /// The placements in this region of those `blobs` that are live, with their debts, by blob.
     /// Placements that can't be read are left out.
     #[boxed]
-    pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
+    pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<BlobWithDebts>> {
         Ok(self.read_placed(&self.inner.region, blobs).await?.0)
     }
 
@@ -266,7 +266,7 @@ impl Metadata {
     /// # Errors
     /// `Corrupt` if one of the placements can't be read.
     #[boxed]
-    pub async fn placed_everywhere(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
+    pub async fn placed_everywhere(&self, blobs: &[BlobId]) -> Result<Vec<BlobWithDebts>> {
         let found = run_query!(self.reader, current::of_blobs(blobs))?;
         match self.unpack_current(found).await? {
             (placed, 0) => Ok(placed),
@@ -277,7 +277,11 @@ impl Metadata {
     }
 
     /// Returns the placements of `blobs` in `region`, and the number of unreadable ones.
-    async fn read_placed(&self, region: &Region, blobs: &[BlobId]) -> Result<(Vec<OwedBlob>, u64)> {
+    async fn read_placed(
+        &self,
+        region: &Region,
+        blobs: &[BlobId],
+    ) -> Result<(Vec<BlobWithDebts>, u64)> {
         let mut found = run_query!(self.reader, current::of_blobs(blobs))?;
         found.retain(|it| it.region == region.as_str());
         self.unpack_current(found).await
@@ -286,7 +290,7 @@ impl Metadata {
     async fn unpack_current(
         &self,
         mut found: Vec<CurrentPlacement>,
-    ) -> Result<(Vec<OwedBlob>, u64)> {
+    ) -> Result<(Vec<BlobWithDebts>, u64)> {
         found.sort_by_key(|it| it.blob);
         let readable: Vec<(BlobId, &Placed)> = found
             .iter()
@@ -295,7 +299,7 @@ impl Metadata {
         self.reload_numbers_if_unknown(readable.iter().map(|it| &it.1.placement.drives).collect())
             .await?;
         let drive_numbers = &self.inner.drives;
-        let placed: Vec<OwedBlob> = readable
+        let placed: Vec<BlobWithDebts> = readable
             .into_iter()
             .filter_map(|(blob, placed)| unpack_placed(drive_numbers, blob, placed).ok())
             .collect();
@@ -310,7 +314,11 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`. Some members are then skipped.
     #[boxed]
-    pub async fn next_members(&self, walk: &mut MemberWalk, limit: usize) -> Result<Vec<OwedBlob>> {
+    pub async fn next_members(
+        &self,
+        walk: &mut MemberWalk,
+        limit: usize,
+    ) -> Result<Vec<BlobWithDebts>> {
         let Some(first) = walk.sets.front() else {
             return Ok(Vec::new());
         };
@@ -328,7 +336,7 @@ impl Metadata {
             match chosen.set.members {
                 Members::Sample(owed) => {
                     let blob = chosen.set.sample;
-                    page.push(((ranks, 0), OwedBlob { blob, owed }));
+                    page.push(((ranks, 0), BlobWithDebts { blob, owed }));
                     taken += 1;
                 }
                 Members::Indexed(id) if chosen.set.blobs <= run as u64 => {
@@ -384,13 +392,13 @@ fn unpack_placed(
     drive_numbers: &DriveNumbers,
     blob: BlobId,
     placed: &Placed,
-) -> Result<OwedBlob, UnknownNumber> {
-    let debts = placed.debts.iter().map(|(debt, intended)| OwedFragment {
+) -> Result<BlobWithDebts, UnknownNumber> {
+    let debts = placed.debts.iter().map(|(debt, intended)| FragmentDebt {
         // This is only a hint about where the fragment may be.
         meant: drive_numbers.drive(*intended).ok().flatten(),
         ..*debt
     });
-    Ok(OwedBlob {
+    Ok(BlobWithDebts {
         blob: BlobLocation {
             blob,
             len: placed.len,

@@ -24,7 +24,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use holdfast_types::{BlobId, BlobLocation, DriveId, Region};
 
 use crate::error::{MetadataError, Result};
-use crate::repair::{OwedBlob, OwedFragment};
+use crate::repair::{BlobWithDebts, FragmentDebt};
 
 /// A group of blobs with the same layout, the same drives and debts on the same drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,13 +48,13 @@ pub(crate) enum Members {
     /// The members that the index lists under this set id.
     Indexed(i64),
     /// The sample is the only member, and has these debts.
-    Sample(Vec<OwedFragment>),
+    Sample(Vec<FragmentDebt>),
 }
 
 impl PlacementSet {
     /// Creates a set whose only member is `placed`.
-    pub fn of_one(placed: OwedBlob) -> Self {
-        let OwedBlob { blob, owed } = placed;
+    pub fn of_one(placed: BlobWithDebts) -> Self {
+        let BlobWithDebts { blob, owed } = placed;
         Self {
             damaged: owed.iter().map(|it| bit(usize::from(it.index.0))).sum(),
             blobs: 1,

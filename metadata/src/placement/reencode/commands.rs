@@ -19,7 +19,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::DebtKind;
 use crate::placement::placements::{self, NewestPlacement, numbers};
 use crate::placement::reencode::{
-    BeginMove, Begun, SettleLayoutChecks, SwitchOutcome, SwitchPlacement, layout_checks,
+    BeginMove, BeginOutcome, SettleLayoutChecks, SwitchOutcome, SwitchPlacement, layout_checks,
 };
 use crate::placement::{blobs, debts, strays};
 use crate::sql::Tx;
@@ -30,14 +30,14 @@ const ATTEMPT_MS: u64 = crate::command::GARBAGE_GRACE.as_millis() as u64;
 
 #[boxed]
 impl Apply for BeginMove {
-    type Outcome = Begun;
+    type Outcome = BeginOutcome;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Begun> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<BeginOutcome> {
         let Some(current) = locked_placement(tx, &self.blob, &self.region).await? else {
-            return Ok(Begun::Gone);
+            return Ok(BeginOutcome::Gone);
         };
         if current.generation != self.from {
-            return Ok(Begun::Gone);
+            return Ok(BeginOutcome::Gone);
         }
         let targets = self
             .targets
@@ -45,7 +45,7 @@ impl Apply for BeginMove {
             .map(|(_, drive)| tx.drives().stored_number(Some(*drive)))
             .collect::<Result<Vec<u32>, _>>()?;
         if !drives::commands::removed_of(tx, targets).await?.is_empty() {
-            return Ok(Begun::Gone);
+            return Ok(BeginOutcome::Gone);
         }
         // Fragments left by earlier attempts can be deleted early.
         let expire_generation =
@@ -65,7 +65,7 @@ impl Apply for BeginMove {
             };
             strays::reserve_new(tx, number, &fragment, not_before_ms).await?;
         }
-        Ok(Begun::Generation(generation))
+        Ok(BeginOutcome::Generation(generation))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::placement::owners;
 use crate::placement::reencode::commands::abandon_move;
 use crate::placement::reencode::jobs::take_job;
 use crate::placement::reencode::{
-    BeginMove, Begun, BlobOwners, Cursor, JobState, LayoutCheck, ReencodeJob, SaveJob,
+    BeginMove, BeginOutcome, BlobOwners, Cursor, JobState, LayoutCheck, ReencodeJob, SaveJob,
     SettleLayoutChecks, SwitchOutcome, SwitchPlacement, VisitedBlob, layout_checks,
 };
 
@@ -26,7 +26,7 @@ impl Metadata {
     /// a part of an open upload, whose key begins with `prefix`. A blob with several references is
     /// returned several times. An empty page marks the end.
     #[boxed]
-    pub async fn met_blobs(
+    pub async fn visited_blobs(
         &self,
         bucket: BucketId,
         prefix: &[u8],
@@ -109,7 +109,7 @@ impl Metadata {
 
     /// Reserves drives for a new generation of a blob, before anything is written to them.
     #[boxed]
-    pub async fn begin_move(&self, begin: BeginMove) -> Result<Begun> {
+    pub async fn begin_move(&self, begin: BeginMove) -> Result<BeginOutcome> {
         self.number_drives(begin.targets.iter().map(|target| Some(target.1)))
             .await?;
         self.run(begin).await

@@ -19,19 +19,19 @@ use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::placement::drive_numbers::UnknownNumber;
 use crate::placement::{blobs, placements, strays};
-use crate::repair::inventory::{FoundVerdict, NoteFound};
+use crate::repair::inventory::{ClassifyFragment, FragmentClass};
 use crate::sql::Tx;
 
 #[boxed]
-impl Apply for NoteFound {
-    type Outcome = FoundVerdict;
+impl Apply for ClassifyFragment {
+    type Outcome = FragmentClass;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<FoundVerdict> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<FragmentClass> {
         let found = &self.found;
         if horizon::reconcile_pending(tx).await?.is_some() {
             // The fragment may belong to an object that is newer than the backup, so an operator
             // must decide first.
-            return Ok(FoundVerdict::Surplus { elsewhere: None });
+            return Ok(FragmentClass::Surplus { elsewhere: None });
         }
         let fragment = &found.fragment;
         let number = tx.drives().stored_number(Some(found.drive))?;
@@ -45,15 +45,15 @@ impl Apply for NoteFound {
         }
         let placed = placements::drive_of(tx, fragment).await?;
         let (decision, is_new) = match (state.as_deref(), placed) {
-            (_, Some(placed)) if placed == number => return Ok(FoundVerdict::Placed),
+            (_, Some(placed)) if placed == number => return Ok(FragmentClass::Placed),
             // A generation that a re-encode has replaced is never used again.
             (Some("live"), None) if placements::is_past(tx, fragment).await? => {
-                (FoundVerdict::Noted, self.record_stray(tx, number).await?)
+                (FragmentClass::Noted, self.record_stray(tx, number).await?)
             }
             // A re-encode records its fragments before it writes them. An unrecorded fragment of a
             // later generation was therefore written after a backup that has since been restored.
             (Some("live"), None) if placements::raise_last_generation(tx, fragment).await? => {
-                (FoundVerdict::Noted, self.record_stray(tx, number).await?)
+                (FragmentClass::Noted, self.record_stray(tx, number).await?)
             }
             (Some("live"), placed) => {
                 let elsewhere = match placed {
@@ -65,21 +65,21 @@ impl Apply for NoteFound {
                 // A live blob's fragment is treated as a stray only if it was seen on the drive
                 // that the placement names.
                 if elsewhere.is_none() || elsewhere != self.seen_on {
-                    return Ok(FoundVerdict::Surplus { elsewhere });
+                    return Ok(FragmentClass::Surplus { elsewhere });
                 }
-                (FoundVerdict::Noted, self.record_stray(tx, number).await?)
+                (FragmentClass::Noted, self.record_stray(tx, number).await?)
             }
-            _ => (FoundVerdict::Noted, self.record_stray(tx, number).await?),
+            _ => (FragmentClass::Noted, self.record_stray(tx, number).await?),
         };
         Ok(if is_new {
             decision
         } else {
-            FoundVerdict::Known
+            FragmentClass::Known
         })
     }
 }
 
-impl NoteFound {
+impl ClassifyFragment {
     /// Records the fragment as a stray. Returns whether the record is new.
     async fn record_stray(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
         let not_before_ms = tx.now_ms().saturating_add(self.quarantine_ms);

@@ -21,7 +21,7 @@ use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::placement::placements::{self, number_at};
 use crate::placement::{blobs, debts, strays};
-use crate::repair::StrayVerdict;
+use crate::repair::StrayDecision;
 use crate::sql::Tx;
 
 /// Decides which of these strays may be deleted from a drive that has this mark.
@@ -35,13 +35,13 @@ pub(crate) struct CheckStrays {
 
 #[boxed]
 impl Apply for CheckStrays {
-    type Outcome = Vec<StrayVerdict>;
+    type Outcome = Vec<StrayDecision>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayVerdict>> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayDecision>> {
         if let Some(mark) = self.mark
             && !marks::queries::is_current(tx, self.drive, mark).await?
         {
-            return Ok(vec![StrayVerdict::Kept; self.fragments.len()]);
+            return Ok(vec![StrayDecision::Kept; self.fragments.len()]);
         }
         let number = tx.drives().stored_number(Some(self.drive))?;
         let (placed, unwanted) = self.classify(tx, number).await?;
@@ -50,9 +50,9 @@ impl Apply for CheckStrays {
         }
         let doomed = doom(tx, number, &unwanted, self.sooner_ms).await?;
         let decision = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
-            (true, _) => StrayVerdict::Placed,
-            (_, true) => StrayVerdict::Doomed,
-            _ => StrayVerdict::Kept,
+            (true, _) => StrayDecision::Placed,
+            (_, true) => StrayDecision::Doomed,
+            _ => StrayDecision::Kept,
         };
         Ok(self.fragments.iter().map(decision).collect())
     }

@@ -122,15 +122,15 @@ impl Manifest {
     /// that have it, and the errors of the others.
     ///
     /// Blocks on disk I/O.
-    pub fn post(&self, shelves: &[Arc<dyn FileStore>]) -> (usize, Vec<String>) {
+    pub fn post(&self, file_stores: &[Arc<dyn FileStore>]) -> (usize, Vec<String>) {
         let (bytes, name) = (self.encode(), file_name(self.backup));
         let mut failed = Vec::new();
-        for file_store in shelves {
+        for file_store in file_stores {
             if let Err(error) = post(&**file_store, &name, &bytes) {
                 failed.push(format!("drive {}: {error}", file_store.drive()));
             }
         }
-        (shelves.len() - failed.len(), failed)
+        (file_stores.len() - failed.len(), failed)
     }
 }
 
@@ -138,9 +138,9 @@ impl Manifests {
     /// Reads all manifests from all drives. One valid copy of each is enough.
     ///
     /// Blocks on disk I/O.
-    pub fn read(shelves: &[Arc<dyn FileStore>]) -> Self {
+    pub fn read(file_stores: &[Arc<dyn FileStore>]) -> Self {
         let (mut found, mut bad) = (BTreeMap::new(), Vec::new());
-        for file_store in shelves {
+        for file_store in file_stores {
             let names = match file_store.list() {
                 Ok(names) => names,
                 Err(error) => {
@@ -177,9 +177,9 @@ impl Manifests {
     /// because its content is still accurate.
     ///
     /// Blocks on disk I/O.
-    pub fn remove(shelves: &[Arc<dyn FileStore>], backup: Uuid) {
+    pub fn remove(file_stores: &[Arc<dyn FileStore>], backup: Uuid) {
         let name = file_name(backup);
-        for file_store in shelves {
+        for file_store in file_stores {
             if let Err(error) = file_store.remove(&name) {
                 tracing::debug!(drive = %file_store.drive(), %backup, "can't delete a backup's manifest: {error}");
             }

@@ -36,7 +36,7 @@ pub struct Restore {
     /// The target database.
     pub into: RestoreInto,
     /// The file stores of the available drives, which also record the epoch and their cluster.
-    pub shelves: Vec<Arc<dyn FileStore>>,
+    pub file_stores: Vec<Arc<dyn FileStore>>,
     /// The cluster that the drives belong to, if there are any drives.
     pub cluster: Option<ClusterId>,
     /// The current time.
@@ -119,8 +119,8 @@ async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
     {
         return Err(RestoreError::OtherCluster { ours, theirs });
     }
-    let shelves = request.shelves.clone();
-    let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&shelves))
+    let file_stores = request.file_stores.clone();
+    let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&file_stores))
         .await
         .map_err(io::Error::other)?;
     let drives_epoch = on_drives.max(image.header().epoch);

@@ -124,14 +124,14 @@ fn log_skipped_drive(file_store: &dyn FileStore, error: &io::Error) {
     tracing::warn!(drive = %file_store.drive(), %error, "can't write a metadata image");
 }
 
-/// Writes an image of the current database to all `shelves`, skipping the drives that fail.
+/// Writes an image of the current database to all `file_stores`, skipping the drives that fail.
 pub(super) async fn write(
     snapshots: Snapshots,
     info: HeaderInfo,
-    shelves: Vec<Arc<dyn FileStore>>,
+    file_stores: Vec<Arc<dyn FileStore>>,
     speed: ImageSpeed,
 ) -> io::Result<WrittenImage> {
-    let targets = join_all(shelves.into_iter().map(Target::begin)).await;
+    let targets = join_all(file_stores.into_iter().map(Target::begin)).await;
     let mut targets: Vec<Target> = targets.into_iter().flatten().collect();
     let mut snapshot = snapshots().await.map_err(io::Error::other)?;
     let (sender, mut chunks) = mpsc::channel(CHUNKS);

@@ -26,7 +26,7 @@ pub struct JournalCheck {
 
 /// The throttle and the cancellation flag of a check.
 #[derive(Debug, Clone, Default)]
-pub struct CheckPace {
+pub struct CheckThrottle {
     beside_requests: bool,
     stopped: Arc<AtomicBool>,
 }
@@ -41,7 +41,7 @@ impl Drop for CheckGuard {
     }
 }
 
-impl CheckPace {
+impl CheckThrottle {
     /// Returns a throttle that reads at most half of the time, leaving the rest of the drive's time
     /// to requests.
     #[must_use]
@@ -74,7 +74,7 @@ impl CheckPace {
 ///
 /// # Errors
 /// The drive's folder can't be listed, or the check was stopped.
-pub fn check(file_store: &dyn FileStore, throttle: &CheckPace) -> io::Result<JournalCheck> {
+pub fn check(file_store: &dyn FileStore, throttle: &CheckThrottle) -> io::Result<JournalCheck> {
     let mut found = JournalCheck::default();
     for name in file_store.list()? {
         let began = Instant::now();

@@ -27,7 +27,7 @@ use crate::{Metadata, MetadataError};
 
 pub(crate) struct SqliteSource {
     metadata: Metadata,
-    shelves: Vec<Arc<dyn FileStore>>,
+    file_stores: Vec<Arc<dyn FileStore>>,
     schema: Schema,
     /// The last commit group before the first page was read.
     start_group: u64,
@@ -48,14 +48,14 @@ struct Replay {
 impl SqliteSource {
     pub(crate) async fn new(
         metadata: Metadata,
-        shelves: Vec<Arc<dyn FileStore>>,
+        file_stores: Vec<Arc<dyn FileStore>>,
     ) -> Result<Self, DrillError> {
         let mut snapshot = snapshot(&metadata).await?;
         let schema = schema_of_sqlite(&mut snapshot).await?;
         let start_group = Position::of_sqlite(&mut snapshot).await?.group;
         Ok(Self {
             metadata,
-            shelves,
+            file_stores,
             schema,
             start_group,
             replay: None,
@@ -113,8 +113,8 @@ impl Source for SqliteSource {
             let mut snapshot = snapshot(&self.metadata).await?;
             Position::of_sqlite(&mut snapshot).await?
         };
-        let (shelves, start_group) = (self.shelves.clone(), self.start_group);
-        let opened = spawn_blocking(move || Replay::open(&shelves, start_group, end));
+        let (file_stores, start_group) = (self.file_stores.clone(), self.start_group);
+        let opened = spawn_blocking(move || Replay::open(&file_stores, start_group, end));
         let replay = opened.await.map_err(io::Error::from)??;
         // A recovery repeats schema steps on the whole database, which a range can't do.
         if replay.schema != self.schema {
@@ -139,11 +139,11 @@ impl Source for SqliteSource {
 impl Replay {
     /// Prepares a replay up to `end`, from an image that was taken no later than `start_group`.
     fn open(
-        shelves: &[Arc<dyn FileStore>],
+        file_stores: &[Arc<dyn FileStore>],
         start_group: u64,
         end: Position,
     ) -> Result<Self, DrillError> {
-        let survey = Survey::take(shelves);
+        let survey = Survey::take(file_stores);
         let chain = survey.chain_to(end).map_err(unusable)?;
         let Some(&(_, groups)) = chain
             .bases

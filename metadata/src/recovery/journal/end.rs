@@ -14,12 +14,16 @@ use super::base::disk_io;
 use super::names::Name;
 use super::notice::{Notice, post};
 
-/// Ends the journal on `shelves`, if there ever was one, because the metadata is elsewhere from
+/// Ends the journal on `file_stores`, if there ever was one, because the metadata is elsewhere from
 /// `epoch` on. Returns one error message for each drive that could not be notified. The caller must
 /// retry those drives.
 #[boxed]
-pub async fn end(shelves: Vec<Arc<dyn FileStore>>, cluster: ClusterId, epoch: u64) -> Vec<String> {
-    let listed = shelves.iter().map(|file_store| {
+pub async fn end(
+    file_stores: Vec<Arc<dyn FileStore>>,
+    cluster: ClusterId,
+    epoch: u64,
+) -> Vec<String> {
+    let listed = file_stores.iter().map(|file_store| {
         let file_store = Arc::clone(file_store);
         async move { disk_io(move || file_store.list()).await }
     });
@@ -28,12 +32,12 @@ pub async fn end(shelves: Vec<Arc<dyn FileStore>>, cluster: ClusterId, epoch: u6
     if !listed.iter().flatten().flatten().any(is_older) {
         return Vec::new();
     }
-    let drives = shelves
+    let drives = file_stores
         .iter()
         .map(|file_store| file_store.drive())
         .collect();
     let notice = Notice::of_end(cluster, epoch, drives);
-    let notified = shelves.into_iter().map(|file_store| {
+    let notified = file_stores.into_iter().map(|file_store| {
         let (drive, notice) = (file_store.drive(), notice.clone());
         async move {
             let notified = disk_io(move || post(&*file_store, &notice, true)).await;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use holdfast_types::{DriveId, FileStore};
 use tokio::task::JoinHandle;
 
-use super::check::{CheckGuard, CheckPace, check};
+use super::check::{CheckGuard, CheckThrottle, check};
 
 /// The schedule of the checks, and the running check.
 pub(super) struct HolderChecks {
@@ -62,7 +62,7 @@ impl HolderChecks {
     /// Starts checking the files in `file_store`.
     pub(super) fn begin(&mut self, file_store: Arc<dyn FileStore>) {
         let drive = file_store.drive();
-        let (throttle, guard) = CheckPace::beside_requests();
+        let (throttle, guard) = CheckThrottle::beside_requests();
         let reading = tokio::task::spawn_blocking(move || {
             // A drive that can't be listed is detected elsewhere.
             let found = check(&*file_store, &throttle).ok()?;

@@ -71,7 +71,7 @@ struct OpenSegment {
 pub(crate) struct JournalManager {
     config: JournalConfig,
     /// The file store of each drive.
-    shelves: Vec<Arc<dyn FileStore>>,
+    file_stores: Vec<Arc<dyn FileStore>>,
     /// The drives that existed when the term began.
     drives: BTreeSet<DriveId>,
     /// The drives that a commit needs. See [`super::quorum`].
@@ -133,8 +133,8 @@ impl JournalManager {
     }
 
     fn file_store(&self, drive: DriveId) -> Option<Arc<dyn FileStore>> {
-        let mut shelves = self.shelves.iter();
-        shelves
+        let mut file_stores = self.file_stores.iter();
+        file_stores
             .find(|file_store| file_store.drive() == drive)
             .cloned()
     }
@@ -328,7 +328,7 @@ impl JournalManager {
             changed |= self.fail(drive, &io::Error::other("it does not accept writes"));
         }
         for file_store in self
-            .shelves
+            .file_stores
             .iter()
             .filter(|file_store| !file_store.is_writable())
         {
@@ -456,7 +456,7 @@ impl JournalManager {
         };
         let has_all_holders = notice.holders.len() >= self.holders_wanted();
         let now = Instant::now();
-        let deliveries = self.shelves.iter().filter_map(|file_store| {
+        let deliveries = self.file_stores.iter().filter_map(|file_store| {
             let drive = file_store.drive();
             let needs_notice = !self.notified_drives.contains(&drive)
                 && !self.failed.is_blocked(drive, now)

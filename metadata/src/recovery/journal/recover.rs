@@ -57,7 +57,7 @@ pub struct Recovery {
     /// The embedded database's file.
     pub database: PathBuf,
     /// The available drives.
-    pub shelves: Vec<Arc<dyn FileStore>>,
+    pub file_stores: Vec<Arc<dyn FileStore>>,
     /// The allowed actions.
     pub permission: Permission,
 }
@@ -239,11 +239,11 @@ pub fn recover(recovery: Recovery) -> BoxFuture<'static, Result<Recovered, Recov
 async fn recover_now(recovery: Recovery) -> Result<Recovered, RecoverError> {
     let Recovery {
         database,
-        shelves,
+        file_stores,
         permission,
     } = recovery;
     reserve::release_if_full(&database).await;
-    let survey = tokio::task::spawn_blocking(move || Survey::take(&shelves))
+    let survey = tokio::task::spawn_blocking(move || Survey::take(&file_stores))
         .await
         .map_err(|error| RecoverError::Io(io::Error::other(error)))?;
     for complaint in &survey.read_errors {

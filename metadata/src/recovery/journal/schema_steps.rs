@@ -129,8 +129,8 @@ async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
         let snapshot = async move { Ok(Snapshot::Sqlite(pool.begin().await?)) };
         Box::pin(snapshot) as futures::future::BoxFuture<'static, _>
     });
-    let shelves = vec![Arc::clone(drive) as Arc<dyn FileStore>];
-    let done = base::write(snapshots, info, shelves, ImageSpeed::Full).await;
+    let file_stores = vec![Arc::clone(drive) as Arc<dyn FileStore>];
+    let done = base::write(snapshots, info, file_stores, ImageSpeed::Full).await;
     done.map(|done| done.name).unwrap()
 }
 
@@ -233,7 +233,7 @@ async fn a_journal_leads_through_the_steps_of_the_schema() {
     assert_eq!(expected[1].2.as_deref(), Some("second"), "it was stepped");
     let recovery = Recovery {
         database: folder.path().join("anew.db"),
-        shelves: vec![drive],
+        file_stores: vec![drive],
         permission: Permission::Careful,
     };
     let recovered = recover(recovery).await.unwrap();
@@ -259,7 +259,7 @@ fn restore_of(file: PathBuf, into: RestoreInto) -> Restore {
         content: std::fs::File::open(&file).unwrap(),
         file,
         into,
-        shelves: Vec::new(),
+        file_stores: Vec::new(),
         cluster: None,
         now_ms: 1,
     }

@@ -19,7 +19,7 @@ use holdfast_types::{ClusterId, DriveId, FileReader, FileStore};
 use uuid::Uuid;
 
 use super::Position;
-use super::check::CheckPace;
+use super::check::CheckThrottle;
 use super::names::Name;
 use super::notice::{MAX_LEN, Notice};
 use super::record::Record;
@@ -125,11 +125,11 @@ impl Survey {
             .max()
     }
 
-    /// Reads the journal files in `shelves`. Blocks on the disks. An unreadable drive is recorded
+    /// Reads the journal files in `file_stores`. Blocks on the disks. An unreadable drive is recorded
     /// in `read_errors`.
-    pub(super) fn take(shelves: &[Arc<dyn FileStore>]) -> Self {
+    pub(super) fn take(file_stores: &[Arc<dyn FileStore>]) -> Self {
         let mut survey = Self::default();
-        for file_store in shelves {
+        for file_store in file_stores {
             if let Err(error) = survey.read(file_store) {
                 survey.unlisted.insert(file_store.drive());
                 survey.read_errors.push(format!(
@@ -537,14 +537,14 @@ pub(super) fn open_image(
     file_store: &dyn FileStore,
     name: &str,
 ) -> Result<ImageReader, ImageError> {
-    open_image_with(file_store, name, &CheckPace::default())
+    open_image_with(file_store, name, &CheckThrottle::default())
 }
 
 /// Opens an image on a drive, with reads throttled by `throttle`.
 pub(super) fn open_image_with(
     file_store: &dyn FileStore,
     name: &str,
-    throttle: &CheckPace,
+    throttle: &CheckThrottle,
 ) -> Result<ImageReader, ImageError> {
     let file = file_store.open(name)?;
     ImageReader::new(Box::new(io::BufReader::with_capacity(
@@ -563,7 +563,7 @@ const READ_BYTES: usize = 1 << 20;
 struct Sequential {
     file: Box<dyn FileReader>,
     at: u64,
-    throttle: CheckPace,
+    throttle: CheckThrottle,
 }
 
 impl io::Read for Sequential {

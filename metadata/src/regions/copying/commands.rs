@@ -21,7 +21,7 @@ use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::DebtKind;
 use crate::placement::placements::numbers;
-use crate::placement::reencode::{Begun, SwitchOutcome};
+use crate::placement::reencode::{BeginOutcome, SwitchOutcome};
 use crate::placement::strays::{self, Reservation};
 use crate::placement::{blob_list, blobs, debts};
 use crate::regions::copying::attempts::{self, Batch, StrayRow};
@@ -38,10 +38,10 @@ pub(crate) struct BeginCopies(pub(crate) Vec<BeginCopy>);
 
 #[boxed]
 impl Apply for BeginCopies {
-    type Outcome = Vec<Begun>;
+    type Outcome = Vec<BeginOutcome>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Begun>> {
-        let mut outcomes = vec![Begun::Gone; self.0.len()];
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<BeginOutcome>> {
+        let mut outcomes = vec![BeginOutcome::Gone; self.0.len()];
         for (region, blobs) in by_region(self.0.iter().map(|it| (&it.region, it.blob))) {
             let batch = Batch::lock(tx, region, blobs).await?;
             self.begin(tx, &batch, &mut outcomes).await?;
@@ -57,7 +57,7 @@ impl BeginCopies {
         &self,
         tx: &mut Tx<'_>,
         batch: &Batch<'_>,
-        outcomes: &mut [Begun],
+        outcomes: &mut [BeginOutcome],
     ) -> Result<()> {
         let (mut needless, mut retried, mut reserved) = (Vec::new(), Vec::new(), Vec::new());
         let mut by_generation = BTreeMap::<u32, Vec<BlobId>>::new();
@@ -92,7 +92,7 @@ impl BeginCopies {
                 ));
             }
             by_generation.entry(generation).or_default().push(*blob);
-            outcomes[found.at] = Begun::Generation(Generation(generation));
+            outcomes[found.at] = BeginOutcome::Generation(Generation(generation));
         }
         let region = batch.region.as_str();
         let (ended, reserved) = (blob_list(&needless)?, list(reserved)?);

@@ -9,9 +9,9 @@ use super::queries;
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::BucketId;
-use crate::placement::reencode::{Begun, SwitchOutcome};
+use crate::placement::reencode::{BeginOutcome, SwitchOutcome};
 use crate::regions::copying::commands::{BeginCopies, SettleCopies};
-use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
+use crate::regions::copying::{CopyPageRequest, CopyQueueId, QueuedCopy};
 use crate::regions::{BeginCopy, SettleCopy};
 
 /// Copies between regions. All of these methods fail with `Unavailable` or `Database` if the
@@ -19,7 +19,7 @@ use crate::regions::{BeginCopy, SettleCopy};
 impl Metadata {
     /// Returns the lists that have pending copies to this region.
     #[boxed]
-    pub async fn owed_lists(&self) -> Result<Vec<OwedList>> {
+    pub async fn copy_queues(&self) -> Result<Vec<CopyQueueId>> {
         let floor = self.time_floors().owed_copies;
         let (lists, first_ms) = run_query!(self.reader, queries::lists(&self.inner.region, floor))?;
         self.inner
@@ -35,9 +35,9 @@ impl Metadata {
     #[boxed]
     pub async fn owed_copies(
         &self,
-        pages: &[OwedPage],
+        pages: &[CopyPageRequest],
         limit: usize,
-    ) -> Result<Vec<Vec<OwedCopy>>> {
+    ) -> Result<Vec<Vec<QueuedCopy>>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
         let floor = self.time_floors().owed_copies;
         let mut unpacked = Vec::with_capacity(pages.len());
@@ -50,11 +50,11 @@ impl Metadata {
     /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for,
     /// oldest first.
     #[boxed]
-    pub async fn owed_for_next_point(
+    pub async fn pending_for_next_safe_point(
         &self,
         bucket: BucketId,
         limit: usize,
-    ) -> Result<Vec<OwedCopy>> {
+    ) -> Result<Vec<QueuedCopy>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
         let page = run_query!(self.reader, queries::for_next_point(region, bucket, limit))?;
         self.unpack_queued_copies(page).await
@@ -63,7 +63,7 @@ impl Metadata {
     async fn unpack_queued_copies(
         &self,
         mut page: Vec<queries::PackedQueuedCopy>,
-    ) -> Result<Vec<OwedCopy>> {
+    ) -> Result<Vec<QueuedCopy>> {
         for (copy, placements) in &mut page {
             for placement in &*placements {
                 match self.named(|numbers| unpack_blob(numbers, placement)).await {
@@ -79,7 +79,7 @@ impl Metadata {
     /// Reserves drives for copies before anything is written to them, in one transaction. Returns
     /// an outcome for each copy.
     #[boxed]
-    pub async fn begin_copies(&self, copies: Vec<BeginCopy>) -> Result<Vec<Begun>> {
+    pub async fn begin_copies(&self, copies: Vec<BeginCopy>) -> Result<Vec<BeginOutcome>> {
         let targets = copies.iter().flat_map(|copy| &copy.targets);
         let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
         self.number_drives(drives.into_iter()).await?;

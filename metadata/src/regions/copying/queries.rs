@@ -16,9 +16,9 @@ use crate::model::{Attributes, BucketId, Policy, StoredChecksum};
 use crate::placement::owners;
 use crate::placement::placements::{self, PackedBlob};
 use crate::placement::reencode::BlobOwners;
-use crate::regions::Turn;
+use crate::regions::CopyPriority;
 use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
-use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
+use crate::regions::copying::{CopyPageRequest, CopyQueueId, QueuedCopy};
 use crate::regions::destinations::BucketReplication;
 use crate::regions::fallbacks::{is_in_use, is_next_to_copy, is_of_fallback};
 use crate::regions::queries::region as read_region;
@@ -27,7 +27,7 @@ use crate::snapshots::safe_points::awaited;
 use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, list, values};
 
 /// A pending copy, with its `places` still packed.
-pub(crate) type PackedQueuedCopy = (OwedCopy, Vec<PackedBlob>);
+pub(crate) type PackedQueuedCopy = (QueuedCopy, Vec<PackedBlob>);
 
 /// Matches a slice that covers a whole unencrypted blob and the whole of its owner `whole`, which
 /// has a `size` column.
@@ -88,7 +88,7 @@ pub(crate) async fn lists(
     tx: &mut Tx<'_>,
     region: &Region,
     floor: u64,
-) -> Result<(Vec<OwedList>, u64)> {
+) -> Result<(Vec<CopyQueueId>, u64)> {
     /// Selects the time of the oldest row in each of a bucket's three queues.
     macro_rules! first_rows {
         () => {
@@ -122,9 +122,9 @@ pub(crate) async fn lists(
         let Some(since_ms) = row.optional_number(2)? else {
             continue;
         };
-        let priority = Turn::ALL[row.small::<usize>(1)?];
+        let priority = CopyPriority::ALL[row.small::<usize>(1)?];
         lists.push((BucketId(row.signed(0)?), priority));
-        if priority != Turn::Awaited {
+        if priority != CopyPriority::Awaited {
             first_ms = first_ms.min(since_ms);
         }
     }
@@ -137,7 +137,7 @@ pub(crate) async fn pages(
     tx: &mut Tx<'_>,
     region: &Region,
     floor: u64,
-    pages: &[OwedPage],
+    pages: &[CopyPageRequest],
     limit: usize,
 ) -> Result<Vec<Vec<PackedQueuedCopy>>> {
     let page = |it| page(tx, region, floor, it, limit);
@@ -169,8 +169,8 @@ pub(crate) async fn for_next_point(
     };
     // A backfill can take days, and must not hold up new writes.
     let last_priority = match awaited.is_whole_bucket {
-        true => Turn::Written,
-        false => Turn::Older,
+        true => CopyPriority::Written,
+        false => CopyPriority::Older,
     };
     let uids = awaited.objects.iter();
     let uids = list(uids.map(|it| [hex::encode(it.uid.as_bytes())]))?;
@@ -213,7 +213,7 @@ async fn read_pages(
             read_page(id, is_named, &rows.take(page), &mut shared)
         })
         .collect::<Result<_, _>>()?;
-    let needed: Vec<&mut OwedCopy> = pages
+    let needed: Vec<&mut QueuedCopy> = pages
         .iter_mut()
         .flatten()
         .filter(|it| it.0.is_needed && shared.contains(&it.0.blob))
@@ -245,19 +245,19 @@ fn page<'v>(
     tx: &Tx<'_>,
     region: &'v Region,
     floor: u64,
-    page: &'v OwedPage,
+    page: &'v CopyPageRequest,
     limit: usize,
 ) -> Statement<'v> {
     let (bucket, priority) = page.list;
     let (since_ms, blob): (u64, &[u8]) = match &page.after {
         Some((since_ms, blob)) => (*since_ms, blob.as_bytes()),
-        None if priority == Turn::Awaited => (0, &[]),
+        None if priority == CopyPriority::Awaited => (0, &[]),
         None => (floor, &[]),
     };
     let until_ms = match (tx.dialect(), priority) {
         // SQLite has a single writer.
         (Dialect::Sqlite, _) => i64::MAX as u64,
-        (Dialect::Postgres, Turn::Awaited) => tx.now_ms().saturating_sub(200),
+        (Dialect::Postgres, CopyPriority::Awaited) => tx.now_ms().saturating_sub(200),
         (Dialect::Postgres, _) => tx.now_ms().saturating_sub(2000),
     };
     Statement::new(
@@ -293,7 +293,7 @@ fn read_page(
     for row in rows {
         let blob = row.blob(0)?;
         if page.last().is_none_or(|(copy, _)| copy.blob != blob) {
-            let copy = OwedCopy {
+            let copy = QueuedCopy {
                 blob,
                 len: row.number(1)?,
                 bucket,

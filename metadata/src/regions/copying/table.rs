@@ -30,14 +30,14 @@ use crate::command::NewBlob;
 use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, Bucket, BucketId, Policy, Version};
 use crate::placement::BLOB;
-use crate::regions::copying::{early_queue, is_early_queue};
+use crate::regions::copying::{is_upload_parts_queue, upload_parts_queue};
 use crate::regions::demand::table::has_full_copy;
 use crate::regions::destinations::{
     BucketReplication, Candidate, Destination, destinations, may_copy_to,
 };
 use crate::regions::fallbacks::{is_in_use, is_of_fallback, is_pending};
 use crate::regions::intact::is_intact;
-use crate::regions::{StoredBytes, Turn, backfill, classes, demand, objectives};
+use crate::regions::{CopyPriority, StoredBytes, backfill, classes, demand, objectives};
 use crate::snapshots::copies::is_snapshot_pending;
 use crate::sql::{ListSql, Row, Statement, Tx, Value, Writes, values};
 use crate::storage_class;
@@ -128,7 +128,7 @@ impl Policies {
     /// deadline.
     pub(crate) fn early_destinations(&self, bucket: &Bucket, object: &Candidate<'_>) -> CopyPlan {
         CopyPlan {
-            bucket: early_queue(bucket.id),
+            bucket: upload_parts_queue(bucket.id),
             class: None,
             ..self.owed(bucket, object)
         }
@@ -212,10 +212,10 @@ impl CopyPlan {
     /// Queues copies of a blob that this transaction commits, except to the regions that it was
     /// written to.
     pub(crate) fn new_blob<'v>(&'v self, blob: &'v NewBlob, now_ms: u64) -> Vec<Statement<'v>> {
-        let priority = if is_early_queue(self.bucket) {
-            Turn::Older
+        let priority = if is_upload_parts_queue(self.bucket) {
+            CopyPriority::Older
         } else {
-            Turn::Written
+            CopyPriority::Written
         };
         let lacks = |to: &&Destination| placed_in(blob).all(|region| *region != to.region);
         let (sql, bytes) = (
@@ -229,7 +229,7 @@ impl CopyPlan {
     pub(crate) fn stored<'v>(
         &'v self,
         bytes: &'v StoredBytes,
-        priority: Turn,
+        priority: CopyPriority,
         now_ms: u64,
     ) -> Vec<Statement<'v>> {
         let (sql, id) = match bytes {
@@ -249,13 +249,15 @@ impl CopyPlan {
         to: impl Iterator<Item = &'v Destination>,
         sql: &'static str,
         bytes: &[Value<'v>],
-        priority: Turn,
+        priority: CopyPriority,
         now_ms: u64,
     ) -> Vec<Statement<'v>> {
         let plans = to.map(|to| {
             // An objective applies only to acknowledged writes, so neither a backfill nor a waiting
             // request can miss it.
-            let objective = to.objective_seconds.filter(|_| priority == Turn::Written);
+            let objective = to
+                .objective_seconds
+                .filter(|_| priority == CopyPriority::Written);
             let due_ms =
                 objective.map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1000)));
             let debt = values![
@@ -277,7 +279,7 @@ impl CopyPlan {
 pub(crate) async fn queue_all(
     tx: &mut Tx<'_>,
     plans: &[(CopyPlan, StoredBytes)],
-    priority: Turn,
+    priority: CopyPriority,
 ) -> Result<()> {
     let mut writes = Vec::new();
     for (copy_plan, bytes) in plans {
@@ -452,7 +454,7 @@ pub(crate) async fn cancel_if_unneeded(
 
 /// Cancels the pending copies to a region that no policy, rule or snapshot requires any more.
 /// Examines `limit` blobs after `after` and returns the last.
-pub(crate) async fn forget_unwanted(
+pub(crate) async fn cancel_unwanted_copies(
     tx: &mut Tx<'_>,
     region: &Region,
     after: Option<BlobId>,

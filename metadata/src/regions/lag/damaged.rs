@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::DAMAGE_COST;
 use crate::error::Result;
-use crate::model::{BucketId, MOST_COUNTED};
+use crate::model::{BucketId, MAX_COUNTED_ROWS};
 use crate::regions;
 use crate::regions::demand::table::is_on_demand;
 use crate::regions::intact::{is_damaged, is_damaged_copy, is_readable, spare_fragments};
@@ -120,7 +120,7 @@ impl Damage {
     /// Finds damaged copies with the same limit as the backlog report. Takes one statement if there
     /// are no debts.
     pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self> {
-        all(tx, MOST_COUNTED / DAMAGE_COST).await
+        all(tx, MAX_COUNTED_ROWS / DAMAGE_COST).await
     }
 
     pub(crate) fn may_affect(&self, region: &Region) -> bool {

@@ -9,7 +9,7 @@ use holdfast_types::{BlobId, DriveId, FragmentId};
 use super::queries;
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_query};
-use crate::model::{BucketId, MOST_COUNTED};
+use crate::model::{BucketId, MAX_COUNTED_ROWS};
 use crate::repair::audit::{
     AuditSize, BlobAudit, BlobPage, FragmentAudit, NamedDrive, OwnerName, VersionAudit,
     VersionCursor,
@@ -21,7 +21,7 @@ impl Metadata {
     /// Returns the amount of data to audit.
     #[boxed]
     pub async fn audit_size(&self) -> Result<AuditSize> {
-        self.audit_size_up_to(MOST_COUNTED).await
+        self.audit_size_up_to(MAX_COUNTED_ROWS).await
     }
 
     /// Returns a page of the versions that follow `after`.

@@ -4,13 +4,13 @@ use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::Metadata;
-use crate::repair::inventory::{FoundVerdict, NoteFound};
+use crate::repair::inventory::{ClassifyFragment, FragmentClass};
 
 impl Metadata {
     /// Classifies a fragment that was found on a drive where no placement is known to expect it. A
     /// fragment that is not needed is recorded as a stray.
     #[boxed]
-    pub async fn note_found(&self, note: NoteFound) -> Result<FoundVerdict> {
+    pub async fn note_found(&self, note: ClassifyFragment) -> Result<FragmentClass> {
         self.number_drives([Some(note.found.drive), note.seen_on].into_iter())
             .await?;
         self.run(note).await

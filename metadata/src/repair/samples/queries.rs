@@ -4,7 +4,7 @@ use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 
 use crate::error::{MetadataError, Result};
-use crate::model::MOST_COUNTED;
+use crate::model::MAX_COUNTED_ROWS;
 use crate::placement::placements::concerns_region;
 use crate::repair::samples::Sample;
 use crate::sql::{Tx, values};
@@ -41,13 +41,13 @@ pub(crate) async fn due(
         .collect()
 }
 
-/// Returns the number of scheduled read-backs, due or not. The count stops at `MOST_COUNTED`.
+/// Returns the number of scheduled read-backs, due or not. The count stops at `MAX_COUNTED_ROWS`.
 #[query]
 pub async fn pending_samples(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx
         .fetch_one(
             "SELECT COUNT(*) FROM (SELECT 1 FROM samples ORDER BY due_ms LIMIT $1) AS front",
-            values![MOST_COUNTED],
+            values![MAX_COUNTED_ROWS],
         )
         .await?;
     row.ok_or_else(|| MetadataError::Corrupt("no count".to_owned()))?

@@ -13,7 +13,7 @@ use holdfast_metadata_macros::query;
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_query};
 use crate::model::{
-    Bucket, Detail, Found, ListPage, ListQuery, Version, VersionSelector, Versioning,
+    Bucket, Detail, ListPage, ListQuery, LookupResult, Version, VersionSelector, Versioning,
 };
 use crate::objects::listing::scan::MAX_PAGE;
 use crate::snapshots::listing::{self, Listing, StoreRanges};
@@ -48,7 +48,7 @@ impl Metadata {
         key: &[u8],
         at: Option<i64>,
         detail: Detail,
-    ) -> Result<Found> {
+    ) -> Result<LookupResult> {
         if point.is_none() {
             match self
                 .find_with(&bucket.name, key, &VersionSelector::Current, at, detail)
@@ -71,7 +71,7 @@ impl Metadata {
             lifecycle_generation: 0,
             ..bucket.clone()
         };
-        Ok(Found {
+        Ok(LookupResult {
             bucket,
             version,
             first,

@@ -32,7 +32,7 @@ use crate::objects::lookup::versions;
 use crate::objects::versions::write;
 use crate::regions::intact::is_held;
 use crate::regions::queries::region as read_region;
-use crate::regions::{MOST_LOST_COUNTED, fallbacks};
+use crate::regions::{MAX_LOST_COUNTED, fallbacks};
 use crate::snapshots::cuts::{self, Cut};
 use crate::snapshots::histories::HistoryRow;
 use crate::snapshots::last_state;
@@ -180,7 +180,7 @@ impl FirstCuts {
 }
 
 /// For each bucket, the range of cuts that contains each lost object. Covers up to
-/// [`MOST_LOST_COUNTED`] objects.
+/// [`MAX_LOST_COUNTED`] objects.
 #[derive(Default)]
 pub(super) struct Losses(BTreeMap<BucketId, Vec<RangeInclusive<u64>>>);
 
@@ -194,7 +194,7 @@ impl Losses {
             AND earlier.key = history.key AND earlier.cut < history.cut), cut FROM lost JOIN history ON history.uid = lost.owner";
         let mut losses = Self::default();
         if is_needed {
-            for row in tx.fetch(sql, values![MOST_LOST_COUNTED]).await? {
+            for row in tx.fetch(sql, values![MAX_LOST_COUNTED]).await? {
                 let cuts = row.optional_number(1)?.unwrap_or(0) + 1
                     ..=row.optional_number(2)?.unwrap_or(u64::MAX);
                 losses

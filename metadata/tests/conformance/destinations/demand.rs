@@ -67,7 +67,7 @@ fn a_copy_on_demand_counts_nowhere_until_it_is_promoted() {
             (copies.lag().await, copies.pending().await.len()),
             (None, 0)
         );
-        copies.0.forget_owed(cancelled).await.unwrap();
+        copies.0.cancel_pending_copy(cancelled).await.unwrap();
         copies.receive(&world, "stored").await;
         assert_eq!(copies.usage().await, (100, 0));
         assert_eq!(copies.place_of("stored").await.placement.region, west());
@@ -103,7 +103,7 @@ fn a_copy_on_demand_counts_nowhere_until_it_is_promoted() {
         copies.search().await;
         assert_eq!(copies.status("stored").await, Some(Replication::Pending));
         assert!(!copies.drops(stored).await, "a bucket waits for it");
-        copies.0.forget_owed(stored).await.unwrap();
+        copies.0.cancel_pending_copy(stored).await.unwrap();
         copies.receive(&world, "arriving").await;
         assert_eq!((unkept().await, is_at_risk().await), (0, false));
         assert_eq!(copies.pending().await, ["cancelled", "over the budget"]);

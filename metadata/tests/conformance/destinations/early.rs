@@ -1,7 +1,7 @@
 //! The parts of an open upload are copied immediately, but count as lag only after Complete.
 
 use holdfast_metadata::regions::Replication;
-use holdfast_metadata::regions::copying::is_early_queue;
+use holdfast_metadata::regions::copying::is_upload_parts_queue;
 use holdfast_metadata::regions::destinations::ObjectFilter;
 
 use super::{MINUTE_MS, West, copy_west};
@@ -24,7 +24,7 @@ fn an_open_upload_is_copied_without_touching_the_watermark_or_the_objective() {
             queued.len() == 2
                 && queued
                     .iter()
-                    .all(|it| is_early_queue(it.bucket) && it.is_needed)
+                    .all(|it| is_upload_parts_queue(it.bucket) && it.is_needed)
         );
         let lags = other.0.lags().await.unwrap();
         assert_eq!((lags.owed, lags.missed), (Vec::new(), Vec::new()));

@@ -7,7 +7,7 @@ use holdfast_metadata::buckets::lifecycle::TransitionTime;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind, Detail, VersionSelector, Versioning};
-use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
+use holdfast_metadata::regions::copying::{CopyPageRequest, QueuedCopy};
 use holdfast_metadata::regions::{CommitRequirement, Lag, Replication, StoredBytes};
 use holdfast_metadata::repair::{SettleDebts, Settled};
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, Region};
@@ -31,12 +31,14 @@ impl West {
     }
 
     /// Processes the backlog like the copy worker: cancels unneeded copies and returns the rest.
-    async fn wanted(&self) -> Vec<OwedCopy> {
-        let lists = self.0.owed_lists().await.unwrap().into_iter();
-        let pages: Vec<_> = lists.map(|list| OwedPage { list, after: None }).collect();
+    async fn wanted(&self) -> Vec<QueuedCopy> {
+        let lists = self.0.copy_queues().await.unwrap().into_iter();
+        let pages: Vec<_> = lists
+            .map(|list| CopyPageRequest { list, after: None })
+            .collect();
         let mut owed = self.0.owed_copies(&pages, 100).await.unwrap().concat();
         for copy in owed.iter().filter(|it| !it.is_needed) {
-            self.0.forget_owed(copy.blob).await.unwrap();
+            self.0.cancel_pending_copy(copy.blob).await.unwrap();
         }
         owed.retain(|it| it.is_needed);
         owed
@@ -95,7 +97,7 @@ fn a_hot_key_is_copied_and_its_watermark_is_that_of_the_first_write_not_covered(
         for len in 1..=5 {
             write(len).await;
         }
-        let lens = |wanted: &[OwedCopy]| wanted.iter().map(|it| it.len).collect::<Vec<_>>();
+        let lens = |wanted: &[QueuedCopy]| wanted.iter().map(|it| it.len).collect::<Vec<_>>();
         world.clock.advance_ms(2000);
         assert_eq!(lens(&west.wanted().await), [1, 5]);
         assert_eq!(west.lag().await.unwrap().blobs, 5);
@@ -275,7 +277,11 @@ fn a_storage_class_takes_no_region_of_the_bucket_away() {
         put.attributes.storage_class = Some("COLD".to_owned());
         world.metadata.put_object(put).await.unwrap();
         assert_eq!(copies.status("k").await, Some(Replication::Pending));
-        copies.0.forget_unwanted("cold", &west()).await.unwrap();
+        copies
+            .0
+            .cancel_unwanted_copies("cold", &west())
+            .await
+            .unwrap();
         world.clock.advance_ms(61_000);
         let wanted = copies.wanted().await;
         assert!(wanted[0].is_named_by_bucket && wanted[0].policy == "cold");
@@ -418,7 +424,11 @@ fn a_fallback_stays_for_a_week_from_when_no_copy_is_wanted() {
         let mut alone = policy("standard");
         alone.generation = 3;
         world.metadata.update_policy(alone).await.unwrap();
-        copies.0.forget_unwanted("standard", &west()).await.unwrap();
+        copies
+            .0
+            .cancel_unwanted_copies("standard", &west())
+            .await
+            .unwrap();
         // The last of these reviews removes the fallback.
         for days in [1, 6, 2] {
             assert_eq!(copies.review_after(&world, days * DAY_MS).await, 1);
@@ -450,7 +460,11 @@ fn a_transition_adds_the_regions_of_its_class_and_takes_none_away() {
             crate::lifecycle::set_rules(metadata, bucket, vec![rule]).await;
         }
         crate::lifecycle::turn(metadata).await;
-        copies.0.forget_unwanted("glacier", &west()).await.unwrap();
+        copies
+            .0
+            .cancel_unwanted_copies("glacier", &west())
+            .await
+            .unwrap();
         let owed = metadata.lags().await.unwrap().owed;
         let owed: Vec<_> = owed
             .iter()

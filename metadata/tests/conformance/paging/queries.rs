@@ -11,8 +11,8 @@ use holdfast_metadata::model::{
 use holdfast_metadata::placement::index::{MemberWalk, SetFilter, SetWalk};
 use holdfast_metadata::placement::reencode::VisitedBlob;
 use holdfast_metadata::placement::walk::PlacementWalk;
-use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
-use holdfast_metadata::regions::{PendingVersion, Turn};
+use holdfast_metadata::regions::copying::{CopyPageRequest, QueuedCopy};
+use holdfast_metadata::regions::{CopyPriority, PendingVersion};
 use holdfast_metadata::repair::Stray;
 use holdfast_metadata::repair::audit::{BlobAudit, UsageAudit, VersionAudit};
 use holdfast_metadata::{Metadata, UploadEntry};
@@ -184,7 +184,7 @@ pub(super) async fn maintenance(meter: &mut Meter, buckets: &[Bucket; 2]) {
         let page = async |metadata: &Metadata, last: Option<&VisitedBlob>| {
             let after = last.map(|it| &it.cursor);
             metadata
-                .met_blobs(bucket.id, b"", after, PAGE)
+                .visited_blobs(bucket.id, b"", after, PAGE)
                 .await
                 .unwrap()
         };
@@ -223,10 +223,10 @@ pub(super) async fn regions(meter: &mut Meter, [wide, _]: &[Bucket; 2]) {
     };
     meter.steps("coldest copies on demand", 15, step).await;
     meter.region = west;
-    let page = async |metadata: &Metadata, last: Option<&OwedCopy>| {
-        let page = OwedPage {
-            list: (wide.id, Turn::Written),
-            after: last.map(OwedCopy::cursor),
+    let page = async |metadata: &Metadata, last: Option<&QueuedCopy>| {
+        let page = CopyPageRequest {
+            list: (wide.id, CopyPriority::Written),
+            after: last.map(QueuedCopy::cursor),
         };
         metadata.owed_copies(&[page], PAGE).await.unwrap().remove(0)
     };
@@ -343,8 +343,13 @@ pub(super) async fn commands(meter: &mut Meter) {
     };
     meter.walk("lifecycle backfill", 15, walk).await;
     meter.region = Region::parse("west").unwrap();
-    let step =
-        async |metadata: &Metadata| metadata.search_on(PAGE).await.unwrap().map_or(0, |_| PAGE);
+    let step = async |metadata: &Metadata| {
+        metadata
+            .continue_backfill(PAGE)
+            .await
+            .unwrap()
+            .map_or(0, |_| PAGE)
+    };
     meter.steps("region backfill", 15, step).await;
     meter.region = region();
     let step =

@@ -187,7 +187,7 @@ impl Script<'_> {
         due.retain(|it| keys.insert((it.bucket, it.key.clone())));
         let checks = due
             .into_iter()
-            .map(|it| async { metadata.examine_lifecycle(it).await.unwrap() });
+            .map(|it| async { metadata.apply_lifecycle(it).await.unwrap() });
         self.step(checks.collect()).await;
     }
 

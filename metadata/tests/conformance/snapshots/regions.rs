@@ -19,7 +19,7 @@ async fn receive(world: &World, other: &West, bucket: &Bucket, snapshot: &str, k
         .await;
     let blob = found.unwrap().first.unwrap().blob;
     // The copy stays queued although no policy names the region.
-    other.0.forget_owed(blob.blob).await.unwrap();
+    other.0.cancel_pending_copy(blob.blob).await.unwrap();
     other.receive_blob(world, blob).await;
 }
 

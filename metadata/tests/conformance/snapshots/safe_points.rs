@@ -114,7 +114,7 @@ fn a_point_advances_although_each_checkpoint_is_deleted_before_it_is_copied() {
         );
         assert_eq!(lab.objects().await, "");
 
-        lab.other.0.forget_owed(first.blob).await.unwrap();
+        lab.other.0.cancel_pending_copy(first.blob).await.unwrap();
         lab.other.receive_blob(world, first).await;
         lab.advance().await;
         assert_eq!(lab.objects().await, "step-1=1");
@@ -134,7 +134,11 @@ fn the_copier_is_told_the_pending_blobs_of_the_next_point() {
     on_postgres(|world| async move {
         let lab = Lab::new(world).await;
         let awaited = async |limit| {
-            let owed = lab.other.0.owed_for_next_point(lab.bucket.id, limit).await;
+            let owed = lab
+                .other
+                .0
+                .pending_for_next_safe_point(lab.bucket.id, limit)
+                .await;
             Vec::from_iter(owed.unwrap().iter().map(|it| (it.len, it.is_needed)))
         };
         for (key, len) in [("z", 1), ("a", 2), ("z", 3), ("copied", 4)] {

@@ -252,7 +252,7 @@ async fn a_moved_drive_is_used_once_it_is_recorded_on_its_new_node() {
     members.drives.retain(|drive| drive.id != moved.id);
     members.drives.push(conflict.shown.clone());
     store.set_members(members);
-    store.look_at_new_members().await;
+    store.poll_new_members().await;
     assert_eq!(store.conflicts(), []);
     let now = store.drives();
     let now = now.iter().find(|drive| drive.id == moved.id).unwrap();
@@ -296,7 +296,7 @@ async fn new_members_are_seen_when_somebody_wants_to_know() {
         ),
     ] {
         store.set_members(members);
-        store.look_at_new_members().await;
+        store.poll_new_members().await;
         assert_eq!(state(), expected);
     }
     node.stop().await;

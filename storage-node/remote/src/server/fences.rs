@@ -121,7 +121,7 @@ impl Fences {
         let Some(generation) = parse_number(head, GENERATION)? else {
             return Ok(None);
         };
-        let mut file_stores = store.shelves(FileStoreFolder::Fence).into_iter();
+        let mut file_stores = store.file_stores(FileStoreFolder::Fence).into_iter();
         let Some(file_store) = file_stores.find(|file_store| file_store.drive() == drive) else {
             // The drive is unavailable. The store reports the reason.
             return Ok(None);

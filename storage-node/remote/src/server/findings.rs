@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_macros::boxed;
-use holdfast_storage_node::{Finding, NotTaken, ScrubReport};
+use holdfast_storage_node::{Finding, ReportFailed, ScrubReport};
 use holdfast_types::{DriveId, FragmentId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ impl Findings {
         self.acknowledged.notify_waiters();
     }
 
-    async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<(), NotTaken> {
+    async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<(), ReportFailed> {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let change = self.acknowledged.notified();
@@ -52,7 +52,8 @@ impl Findings {
                 return Ok(());
             }
             let change = tokio::time::timeout_at(deadline, change).await;
-            change.map_err(|_| NotTaken("no worker has collected the findings yet".to_owned()))?;
+            change
+                .map_err(|_| ReportFailed("no worker has collected the findings yet".to_owned()))?;
         }
     }
 }
@@ -64,7 +65,7 @@ impl ScrubReport for Findings {
         drive: DriveId,
         fragment: &FragmentId,
         finding: Finding,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), ReportFailed> {
         self.wait_until(|| self.waiting.lock().len() < BATCH)
             .await?;
         self.waiting.lock().insert(BadFragment {
@@ -75,7 +76,7 @@ impl ScrubReport for Findings {
         Ok(())
     }
 
-    async fn flush(&self, drive: DriveId) -> Result<(), NotTaken> {
+    async fn flush(&self, drive: DriveId) -> Result<(), ReportFailed> {
         self.wait_until(|| self.waiting.lock().iter().all(|it| it.drive != drive))
             .await
     }

@@ -285,7 +285,7 @@ impl Node {
     fn start_drive_tasks(&self, store: &Arc<LocalStore>, found: &FoundDrive) {
         tracing::info!(drive = %found.id, path = %found.path.display(), "opened a drive");
         self.scrub(store, found.id);
-        let mut file_stores = store.shelves(FileStoreFolder::Fence).into_iter();
+        let mut file_stores = store.file_stores(FileStoreFolder::Fence).into_iter();
         if let Some(file_store) = file_stores.find(|file_store| file_store.drive() == found.id) {
             let fences = Arc::clone(&self.fences);
             // A fence that can't be read now is read at the drive's first delete.

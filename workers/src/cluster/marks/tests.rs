@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::marker::{PERIOD_MS, Round};
 use super::*;
 use crate::testing::{HOUR_MS, World, rounds};
-use crate::{Census, Inventory, Patience, Progress, Repairer, Risk, Worker};
+use crate::{Census, Inventory, InventoryTiming, Progress, Repairer, Risk, Worker};
 
 #[derive(Default)]
 struct MemoryMarks(Mutex<Memory>);
@@ -125,7 +125,7 @@ impl Marked {
             region,
             ..
         } = &self.world;
-        let patience = Patience {
+        let patience = InventoryTiming {
             unknown_age_ms: HOUR_MS,
             quarantine_ms: HOUR_MS,
             period: Duration::from_secs(3600),

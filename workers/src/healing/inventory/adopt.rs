@@ -97,7 +97,7 @@ impl Inventory {
     async fn has_debt(&self, fragment: &FragmentId) -> Result<bool, WorkError> {
         let before = u128::from_be_bytes(*fragment.blob.as_bytes()).saturating_sub(1);
         let before = BlobId::from_bytes(before.to_be_bytes());
-        let page = self.metadata.owed_page(Some(before), 1).await?;
+        let page = self.metadata.debt_page(Some(before), 1).await?;
         let mut debts = page
             .iter()
             .filter(|it| it.blob.blob == fragment.blob)

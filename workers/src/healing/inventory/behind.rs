@@ -82,7 +82,8 @@ impl RollbackChecks {
             let running_pass = running_pass.map(|pass| pass.oldest);
             let restarted = self.marks.session(drive).and_then(|session| {
                 let (before, seen_ms) = self.sessions.insert(drive, (session, now_ms))?;
-                (before != session).then(|| BlobId::first_made(seen_ms.saturating_sub(RECENT_MS)))
+                (before != session)
+                    .then(|| BlobId::lower_bound_at(seen_ms.saturating_sub(RECENT_MS)))
             });
             let oldest = match restarted {
                 _ if is_new => OLDEST,
@@ -108,7 +109,9 @@ impl Inventory {
             return Vec::new();
         };
         let drives = self.store.known_drives();
-        let online = drives.iter().filter(|drive| drive.state.is_well());
+        let online = drives
+            .iter()
+            .filter(|drive| drive.state.is_online_or_draining());
         let online = online.map(|drive| drive.id).collect();
         behind.plan(online, self.metadata.now_ms())
     }

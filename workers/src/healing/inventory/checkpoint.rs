@@ -137,7 +137,7 @@ impl Inventory {
         let newest = self.metadata.first_blob_before(NEWEST, 1).await?;
         let newest_ms = newest.and_then(|blob| blob.made_ms()).unwrap_or(0);
         let newest_ms = newest_ms.min(self.clock.now_ms());
-        Ok(BlobId::first_made(newest_ms.saturating_sub(RECENT_MS)))
+        Ok(BlobId::lower_bound_at(newest_ms.saturating_sub(RECENT_MS)))
     }
 
     /// Saves the position of a cycle that is between two pages, every few seconds.

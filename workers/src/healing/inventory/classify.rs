@@ -5,7 +5,7 @@
 
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::repair::inventory::{FoundFragment, FoundVerdict, NoteFound};
+use holdfast_metadata::repair::inventory::{ClassifyFragment, FoundFragment, FragmentClass};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, FragmentId, StoreError};
 
@@ -57,7 +57,7 @@ impl Inventory {
             .record_unexpected(drive, fragment, None, report)
             .await?
         {
-            FoundVerdict::Surplus { elsewhere } => elsewhere,
+            FragmentClass::Surplus { elsewhere } => elsewhere,
             _ => return Ok(()),
         };
         if let Some(other) = elsewhere
@@ -66,7 +66,7 @@ impl Inventory {
             && !matches!(
                 self.record_unexpected(drive, fragment, Some(other), report)
                     .await?,
-                FoundVerdict::Surplus { .. }
+                FragmentClass::Surplus { .. }
             )
         {
             return Ok(());
@@ -90,8 +90,8 @@ impl Inventory {
         fragment: &FragmentId,
         seen_on: Option<DriveId>,
         report: &mut InventoryReport,
-    ) -> Result<FoundVerdict, WorkError> {
-        let note = NoteFound {
+    ) -> Result<FragmentClass, WorkError> {
+        let note = ClassifyFragment {
             found: FoundFragment {
                 drive,
                 fragment: fragment.clone(),
@@ -101,12 +101,12 @@ impl Inventory {
         };
         let decision = self.metadata.note_found(note).await?;
         match decision {
-            FoundVerdict::Noted => {
+            FragmentClass::Noted => {
                 tracing::info!(%drive, %fragment, "quarantined an unreferenced fragment");
                 report.noted += 1;
             }
-            FoundVerdict::Known => report.in_quarantine += 1,
-            FoundVerdict::Placed | FoundVerdict::Surplus { .. } => {}
+            FragmentClass::Known => report.in_quarantine += 1,
+            FragmentClass::Placed | FragmentClass::Surplus { .. } => {}
         }
         Ok(decision)
     }

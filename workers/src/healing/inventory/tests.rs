@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::DebtKind;
 use holdfast_metadata::repair::{
-    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayVerdict,
+    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayDecision,
 };
 use holdfast_types::{
     BlobId, BlobLocation, Clock, DriveId, DriveState, FragmentId, FragmentIndex, FragmentStore,
@@ -20,7 +20,7 @@ use crate::testing::{HOUR_MS, World};
 
 mod pages;
 
-const PATIENCE: Patience = Patience {
+const PATIENCE: InventoryTiming = InventoryTiming {
     unknown_age_ms: 24 * HOUR_MS,
     quarantine_ms: 7 * 24 * HOUR_MS,
     period: Duration::from_secs(3600),
@@ -194,8 +194,8 @@ async fn fragments_of_a_put_that_died_are_condemned_then_kept_then_deleted() {
     world.clock.advance_ms(1000);
     let due = world.metadata.due_strays(drive, None, 100).await.unwrap();
     assert_eq!(due.len(), 1);
-    let verdict = world.metadata.judge_stray(due[0].clone()).await.unwrap();
-    assert_eq!(verdict, StrayVerdict::Doomed);
+    let verdict = world.metadata.check_stray(due[0].clone()).await.unwrap();
+    assert_eq!(verdict, StrayDecision::Doomed);
 }
 
 #[tokio::test]
@@ -208,8 +208,8 @@ async fn a_condemned_id_that_was_forgotten_is_condemned_again_before_anything_is
     while world.metadata.expire_outcomes(100).await.unwrap() > 0 {}
     let drive = world.drive(0);
     let due = world.metadata.due_strays(drive, None, 100).await.unwrap();
-    let verdict = world.metadata.judge_stray(due[0].clone()).await.unwrap();
-    assert_eq!(verdict, StrayVerdict::Doomed);
+    let verdict = world.metadata.check_stray(due[0].clone()).await.unwrap();
+    assert_eq!(verdict, StrayDecision::Doomed);
     let late = world.publish(receipt, "far too late").await;
     assert_matches!(late, Err(MetadataError::Fenced));
 }

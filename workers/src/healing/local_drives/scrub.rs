@@ -7,7 +7,7 @@ use holdfast_macros::boxed;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_storage_node::{Finding, NotTaken, Scrub, ScrubReport, ScrubStep};
+use holdfast_storage_node::{Finding, ReportFailed, Scrub, ScrubReport, ScrubStep};
 use holdfast_types::{Clock, DriveId, FragmentId};
 use parking_lot::Mutex;
 
@@ -38,7 +38,7 @@ impl DriveScrub {
     ///
     /// # Errors
     /// If a finding can't be recorded.
-    pub async fn step(&mut self) -> Result<ScrubStep, NotTaken> {
+    pub async fn step(&mut self) -> Result<ScrubStep, ReportFailed> {
         self.scrub.step(&self.reporter).await
     }
 }
@@ -79,7 +79,7 @@ impl Worker for DriveScrub {
         match self.step().await {
             // The scrub throttles itself, with a pause after each piece.
             Ok(ScrubStep::More | ScrubStep::Done | ScrubStep::Away) => Ok(Progress::Idle),
-            Err(NotTaken(reason)) => Err(WorkError::Metadata(
+            Err(ReportFailed(reason)) => Err(WorkError::Metadata(
                 self.reporter
                     .take_error()
                     .unwrap_or(MetadataError::Unavailable(reason)),
@@ -136,7 +136,7 @@ impl ScrubReport for DebtReporter {
         drive: DriveId,
         fragment: &FragmentId,
         finding: Finding,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), ReportFailed> {
         let debt = Debt {
             fragment: fragment.clone(),
             drive: Some(drive),
@@ -149,7 +149,7 @@ impl ScrubReport for DebtReporter {
         self.metadata.report_debts(report).await.map_err(|error| {
             let reason = error.to_string();
             *self.last_error.lock() = Some(error);
-            NotTaken(reason)
+            ReportFailed(reason)
         })
     }
 }

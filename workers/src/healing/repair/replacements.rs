@@ -22,7 +22,7 @@ use holdfast_erasure::FragmentCheck;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::repair::{DueStray, OwedBlob};
+use holdfast_metadata::repair::{BlobWithDebts, DueStray};
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Placement, StoreError};
 
 use crate::placement::moves::Mover;
@@ -138,11 +138,11 @@ impl<'a> Replacement<'a> {
     fn of(
         drive: DriveId,
         stray: &FragmentId,
-        placed: &'a [OwedBlob],
+        placed: &'a [BlobWithDebts],
         readable: &HashSet<DriveId>,
     ) -> Self {
         let of_blob = placed.iter().filter(|it| it.blob.blob == stray.blob);
-        let (here, elsewhere): (Vec<&OwedBlob>, Vec<&OwedBlob>) =
+        let (here, elsewhere): (Vec<&BlobWithDebts>, Vec<&BlobWithDebts>) =
             of_blob.partition(|it| it.blob.placement.region == stray.region);
         for current in here.iter().copied() {
             let placement = &current.blob.placement;

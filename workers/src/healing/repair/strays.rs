@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::repair::{DueStray, StrayVerdict};
+use holdfast_metadata::repair::{DueStray, StrayDecision};
 use holdfast_types::mark::Mark;
 use holdfast_types::{DriveId, FragmentId};
 
@@ -189,10 +189,10 @@ async fn delete(
     let mut doomed = Vec::new();
     if !surplus.is_empty() {
         let decisions =
-            metadata.judge_strays(drive, mark, surplus.clone(), step.cutoff.sooner_ms());
+            metadata.check_strays(drive, mark, surplus.clone(), step.cutoff.sooner_ms());
         let decided = std::iter::zip(surplus, decisions.await?);
         doomed.extend(
-            decided.filter_map(|(it, decision)| (decision == StrayVerdict::Doomed).then_some(it)),
+            decided.filter_map(|(it, decision)| (decision == StrayDecision::Doomed).then_some(it)),
         );
     }
     interrupted.retain(|stray| !doomed.contains(stray));

@@ -331,7 +331,7 @@ async fn a_repair_that_died_after_its_write_is_finished_by_the_next() {
     let drive = report(&world, blob, 3, DebtKind::Missing).await;
     world.store.set_state(drive, DriveState::Missing, "away");
     // Simulate a crashed repair: the target is reserved and written, but not committed.
-    let page = world.metadata.owed_page(None, 100).await.unwrap();
+    let page = world.metadata.debt_page(None, 100).await.unwrap();
     let location = page[0].blob.clone();
     let targets = vec![(FragmentIndex(3), new)];
     let reserve = holdfast_metadata::repair::ReserveTargets {

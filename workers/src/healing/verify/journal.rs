@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_metadata::recovery::journal::{CheckPace, FileStore, JournalCheck, check};
+use holdfast_metadata::recovery::journal::{CheckThrottle, FileStore, JournalCheck, check};
 use holdfast_model::verification::{Depth, Finding, Invariant};
 use holdfast_types::DriveId;
 
@@ -58,10 +58,10 @@ impl Run<'_> {
     async fn read(&self, file_store: Arc<dyn FileStore>) -> Option<JournalCheck> {
         let (pace, until_dropped) = match self.verifier.is_live {
             true => {
-                let (pace, guard) = CheckPace::beside_requests();
+                let (pace, guard) = CheckThrottle::beside_requests();
                 (pace, Some(guard))
             }
-            false => (CheckPace::default(), None),
+            false => (CheckThrottle::default(), None),
         };
         let reading = tokio::task::spawn_blocking(move || check(&*file_store, &pace).ok());
         let checks = tokio::select! {

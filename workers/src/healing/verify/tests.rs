@@ -613,7 +613,7 @@ async fn fragments_that_no_row_explains_are_told_once_they_are_old() {
         .zip(0..)
         .map(|(drive, index)| (*drive, id_of(&world, left.blob, index)))
     {
-        let note = holdfast_metadata::repair::inventory::NoteFound {
+        let note = holdfast_metadata::repair::inventory::ClassifyFragment {
             found: holdfast_metadata::repair::inventory::FoundFragment { drive, fragment },
             seen_on: None,
             quarantine_ms: DAY_MS,

@@ -94,7 +94,7 @@ async fn a_drive_is_emptied_by_copies_and_gets_nothing_new() {
     rounds(&mut drain).await;
     let status = handle.status().remove(&old).unwrap();
     assert!(status.is_drained(), "{status:?}");
-    let told = told_draining(&world.metadata).await.unwrap();
+    let told = saved_drain_progress(&world.metadata).await.unwrap();
     assert_eq!(told, handle.status(), "what other processes show");
     assert_eq!((status.first.fragments, status.left.fragments), (before, 0));
     assert_eq!(drain.advance().map(|a| a.done), Some(before * 25_000));
@@ -146,7 +146,12 @@ async fn without_a_place_to_go_it_says_so_and_goes_on_when_there_is_one() {
 
     set_duty(&world, old, DriveDuty::InUse).await;
     rounds(&mut drain).await;
-    assert!(told_draining(&world.metadata).await.unwrap().is_empty());
+    assert!(
+        saved_drain_progress(&world.metadata)
+            .await
+            .unwrap()
+            .is_empty()
+    );
     assert!(handle.status().is_empty());
 }
 
@@ -204,12 +209,12 @@ async fn drain_and_repair_rebuild_each_fragment_of_a_lost_drive_once() {
         assert_eq!(handle.status()[&old].obstacle, "");
 
         for (paused, obstacle) in [(true, REPAIR_PAUSED), (false, "")] {
-            let orders = holdfast_metadata::cluster::drives::OrdersChange {
+            let orders = holdfast_metadata::cluster::drives::WorkerSettingsChange {
                 name: "repair".to_owned(),
                 pace_percent: None,
                 paused: Some(paused),
             };
-            world.metadata.put_worker_orders(orders).await.unwrap();
+            world.metadata.put_worker_settings(orders).await.unwrap();
             rounds(&mut drain).await;
             assert_eq!(handle.status()[&old].obstacle, obstacle);
         }

@@ -6,7 +6,7 @@
 //! on another drive, and is replaced in place only if there is no other.
 
 use holdfast_erasure::FragmentCheck;
-use holdfast_metadata::repair::{OwedBlob, OwedFragment};
+use holdfast_metadata::repair::{BlobWithDebts, FragmentDebt};
 use holdfast_types::{BlobLocation, DriveId, DriveState, FragmentIndex};
 
 use super::{Action, Job, JobState, Kind, Outcome, Run, Step};
@@ -29,7 +29,7 @@ impl Run<'_> {
         &self,
         kind: Kind,
         job: &Job,
-        placed: Option<OwedBlob>,
+        placed: Option<BlobWithDebts>,
     ) -> Option<JobState> {
         let placed = placed?;
         let placement = &placed.blob.placement;
@@ -65,7 +65,7 @@ impl Run<'_> {
 
     async fn plan_repair(
         &self,
-        placed: &OwedBlob,
+        placed: &BlobWithDebts,
         suggested: &[(FragmentIndex, DriveId)],
         outcome: &mut Outcome,
     ) -> Vec<Step> {
@@ -107,7 +107,7 @@ impl Run<'_> {
         state.unwrap_or(DriveState::Missing)
     }
 
-    async fn check(&self, location: &BlobLocation, debt: &OwedFragment) -> DebtState {
+    async fn check(&self, location: &BlobLocation, debt: &FragmentDebt) -> DebtState {
         let drive = location.placement.drives[usize::from(debt.index.0)].or(debt.meant);
         let Some(drive) = drive.filter(|it| self.state(*it).readable()) else {
             return DebtState::NeedsOtherDrive(None);

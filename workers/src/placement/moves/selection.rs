@@ -3,7 +3,7 @@
 //! are read.
 
 use holdfast_metadata::placement::index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
-use holdfast_metadata::repair::OwedBlob;
+use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_metadata::{Metadata, MetadataError};
 
 /// Number of blobs per page.
@@ -35,7 +35,7 @@ impl Selection {
         &mut self,
         metadata: &Metadata,
         mut choose: impl FnMut(&PlacementSet) -> Option<i16> + Send,
-    ) -> Result<Vec<OwedBlob>, MetadataError> {
+    ) -> Result<Vec<BlobWithDebts>, MetadataError> {
         if self.members.is_empty() {
             let sets = metadata.next_sets(&mut self.sets).await?;
             let rank = |set: PlacementSet| Some((choose(&set)?, set));

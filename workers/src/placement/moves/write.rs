@@ -6,7 +6,7 @@
 
 use holdfast_erasure::{Blobs, CopyError, FragmentCheck, RebuildError, Rebuilt};
 use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::repair::OwedBlob;
+use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobLocation, DriveId, FragmentId, FragmentIndex};
 
@@ -115,7 +115,7 @@ impl Run<'_> {
     /// Deletes a corrupt fragment that is to be replaced, and returns whether it is gone. It may
     /// hold good blocks, so it is deleted only after `k` other fragments, or an old copy, were
     /// fully verified.
-    async fn delete_corrupt(&self, placed: &OwedBlob, step: Step) -> bool {
+    async fn delete_corrupt(&self, placed: &BlobWithDebts, step: Step) -> bool {
         if self.role != Role::Holder || !self.others_are_intact(placed).await {
             return false;
         }
@@ -124,7 +124,7 @@ impl Run<'_> {
         deletion.gone.iter().any(|deleted| deleted.0 == step.to)
     }
 
-    async fn others_are_intact(&self, placed: &OwedBlob) -> bool {
+    async fn others_are_intact(&self, placed: &BlobWithDebts) -> bool {
         if mutant::active(Mutant::ReplaceUnread) {
             return true;
         }

@@ -12,7 +12,9 @@ use holdfast_erasure::{Blobs, GetError, PutError, PutSpec, Receipt};
 use holdfast_macros::boxed;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::placement::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
+use holdfast_metadata::placement::reencode::{
+    BeginMove, BeginOutcome, SwitchOutcome, SwitchPlacement,
+};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, BlobLocation, Generation, Placement, Region, Scheme};
 
@@ -91,7 +93,7 @@ impl Move<'_> {
 
 #[boxed]
 impl Rewrite<BlobLocation, Outcome> for Move<'_> {
-    async fn reserve(&self, old: &BlobLocation, targets: Targets) -> Result<Begun> {
+    async fn reserve(&self, old: &BlobLocation, targets: Targets) -> Result<BeginOutcome> {
         let begin = BeginMove {
             blob: old.blob,
             region: self.region.clone(),

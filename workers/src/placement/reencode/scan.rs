@@ -55,7 +55,10 @@ impl Reencoder {
         bucket: Bucket,
         after: Option<&Cursor>,
     ) -> Result<Scan, MetadataError> {
-        let page = self.metadata.met_blobs(bucket.id, b"", after, PAGE).await?;
+        let page = self
+            .metadata
+            .visited_blobs(bucket.id, b"", after, PAGE)
+            .await?;
         let policies = Policies::read(&self.metadata).await?;
         let (drives, mut blobs, mut cursor) = (self.blobs.drives(), Vec::new(), None);
         for visited in page {

@@ -10,7 +10,7 @@ use futures::TryStreamExt as _;
 use holdfast_erasure::{FragmentCheck, PutSpec};
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::PolicyRule;
-use holdfast_metadata::placement::reencode::{BeginMove, Begun};
+use holdfast_metadata::placement::reencode::{BeginMove, BeginOutcome};
 use holdfast_storage_node::memory::MemoryFault;
 use holdfast_types::{
     BlobId, BlobLocation, Clock, FailureDomain, FragmentIndex, FragmentStore as _, Generation,
@@ -292,7 +292,7 @@ async fn a_drive_that_fails_meanwhile_is_owed_its_fragment() {
     let now = placed(&world, blob).await.placement;
     assert_eq!(now.drives.iter().flatten().count(), 5);
     assert_reads(&world, blob).await;
-    let owed = world.metadata.owed_page(None, 100).await.unwrap();
+    let owed = world.metadata.debt_page(None, 100).await.unwrap();
     assert_eq!(owed[0].owed.len(), 1);
     world.store.heal();
     assert_clean(&world, &[blob]).await;
@@ -305,7 +305,7 @@ async fn a_deleted_object_is_passed_over_and_leaves_nothing() {
     keep(&world, "copies:3", &[]).await;
     let page = world
         .metadata
-        .met_blobs(world.version("a").await.bucket, b"", None, 10);
+        .visited_blobs(world.version("a").await.bucket, b"", None, 10);
     let met = page.await.unwrap().remove(0);
     world.delete("a").await;
     world.clock.advance_ms(2 * HOUR_MS);
@@ -353,7 +353,7 @@ async fn what_is_refused_at_the_end_leaves_the_old_generation_whole() {
         targets: targets.map(|(index, drive)| (index, *drive)).collect(),
     };
     let begun = world.metadata.begin_move(begin).await.unwrap();
-    assert_eq!(begun, Begun::Generation(Generation(1)));
+    assert_eq!(begun, BeginOutcome::Generation(Generation(1)));
     let body = world
         .blobs
         .get(before.clone(), 0..before.len)

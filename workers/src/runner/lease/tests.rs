@@ -5,7 +5,7 @@ use std::assert_matches;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_macros::boxed;
-use holdfast_metadata::cluster::drives::OrdersChange;
+use holdfast_metadata::cluster::drives::WorkerSettingsChange;
 use tokio::sync::{Semaphore, watch};
 
 use super::*;
@@ -44,12 +44,12 @@ impl Worker for Marker {
         }
         // Continue when unfrozen, or when the set has been dropped.
         drop(self.is_frozen.wait_for(|is_frozen| !is_frozen).await);
-        let mark = OrdersChange {
+        let mark = WorkerSettingsChange {
             name: format!("{}-{:06}", self.set, self.marks),
             pace_percent: None,
             paused: None,
         };
-        self.metadata.put_worker_orders(mark).await?;
+        self.metadata.put_worker_settings(mark).await?;
         self.marks += 1;
         Ok(Progress::Busy)
     }
@@ -228,7 +228,7 @@ async fn who_finds_at_a_renewal_that_it_was_overtaken_stops_beside_its_steps() {
     eventually("another takes it", async || {
         world.clock.advance_ms(2 * TERM.as_millis() as u64);
         let answer = world.metadata.take_lease(other.clone()).await.unwrap();
-        matches!(answer, LeaseAnswer::Ours { .. })
+        matches!(answer, LeaseResponse::Ours { .. })
     })
     .await;
     let lost = async || first.times_lost.load(Ordering::SeqCst) == 1;

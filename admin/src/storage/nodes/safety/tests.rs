@@ -1,6 +1,6 @@
 //! Tests the checks of whether storage nodes may stop without making objects unreadable.
 
-use holdfast_metadata::repair::OwedBlob;
+use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Placement, SizeRule};
 
 use super::*;
@@ -34,7 +34,7 @@ fn set(layout: &str, drives: &[Option<DriveId>]) -> PlacementSet {
         placement,
     };
     let owed = Vec::new();
-    PlacementSet::of_one(OwedBlob { blob, owed })
+    PlacementSet::of_one(BlobWithDebts { blob, owed })
 }
 
 impl Survey {

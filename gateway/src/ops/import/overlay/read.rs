@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{
-    Bucket, Detail, Found, ListPage, ListQuery, LocatedSlice, Version, VersionSelector,
+    Bucket, Detail, ListPage, ListQuery, LocatedSlice, LookupResult, Version, VersionSelector,
 };
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
@@ -47,7 +47,7 @@ impl Handler {
         version_id: Option<&VersionId>,
         at: Option<i64>,
         detail: Detail,
-    ) -> Result<Found, S3Error> {
+    ) -> Result<LookupResult, S3Error> {
         let selector = convert::selector(version_id, bucket.mode)?;
         let failure = |error| Target::object(name, key, version_id).error(error);
         match Base::of(name, bucket) {
@@ -120,7 +120,7 @@ impl Handler {
         selector: &VersionSelector,
         at: Option<i64>,
         detail: Detail,
-    ) -> Result<Found, MetadataError> {
+    ) -> Result<LookupResult, MetadataError> {
         let found = self
             .metadata
             .find_at(bucket, name.point(), key.as_bytes(), at, detail);

@@ -49,7 +49,7 @@ impl JournalManager {
     /// The drives that could become holders.
     pub(super) fn candidates(&self) -> impl Iterator<Item = DriveId> {
         let writable = self
-            .shelves
+            .file_stores
             .iter()
             .filter(|file_store| file_store.is_writable());
         let mut drives: Vec<DriveId> = writable.map(|file_store| file_store.drive()).collect();
@@ -97,7 +97,7 @@ impl JournalManager {
     /// Starts writing an image to `drives` in the background. `joining` says that they are not
     /// holders yet.
     fn image(&mut self, drives: Vec<DriveId>, speed: ImageSpeed, term: u64, joining: bool) {
-        let shelves = drives
+        let file_stores = drives
             .into_iter()
             .filter_map(|drive| self.file_store(drive))
             .collect();
@@ -109,7 +109,7 @@ impl JournalManager {
             term,
         };
         let snapshots = Arc::clone(&self.snapshots);
-        let task = tokio::spawn(base::write(snapshots, info, shelves, speed));
+        let task = tokio::spawn(base::write(snapshots, info, file_stores, speed));
         if !joining {
             self.record_bytes = 0;
         }

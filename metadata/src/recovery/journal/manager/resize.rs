@@ -31,7 +31,7 @@ impl JournalManager {
 
     /// Reloads the list of drives. Members that are missing from the list were removed.
     pub(super) fn refresh_file_stores(&mut self) {
-        self.shelves = (self.config.shelves)();
+        self.file_stores = (self.config.file_stores)();
         let (registered, mut working) = (self.registered(), self.writable());
         // A full or hung drive appears writable, but fails to store the term's notice.
         working.retain(|it| self.postponed.is_some() || self.notified_drives.contains(it));
@@ -42,7 +42,7 @@ impl JournalManager {
     }
 
     pub(super) fn registered(&self) -> BTreeSet<DriveId> {
-        self.shelves
+        self.file_stores
             .iter()
             .map(|file_store| file_store.drive())
             .collect()
@@ -50,7 +50,7 @@ impl JournalManager {
 
     pub(super) fn writable(&self) -> BTreeSet<DriveId> {
         let writable = self
-            .shelves
+            .file_stores
             .iter()
             .filter(|file_store| file_store.is_writable());
         writable.map(|file_store| file_store.drive()).collect()
@@ -59,7 +59,7 @@ impl JournalManager {
     /// See [`crate::recovery::journal::JournalStatus::missing`].
     pub(super) fn missing(&self) -> Vec<DriveId> {
         let unknown = self
-            .shelves
+            .file_stores
             .iter()
             .filter(|it| !self.notified_drives.contains(&it.drive()));
         let failed = unknown
@@ -80,7 +80,7 @@ impl JournalManager {
     /// Returns the number of holders in a healthy journal.
     pub(super) fn holders_wanted(&self) -> usize {
         let eligible = self
-            .shelves
+            .file_stores
             .iter()
             .filter(|it| self.is_eligible(it.drive()));
         eligible.count().clamp(1, self.config.size.may_lose + 1)
@@ -116,7 +116,7 @@ impl JournalManager {
     pub(super) fn indispensable(&self) -> Vec<DriveId> {
         let online = &self.notified_drives & &self.writable();
         // This runs at each commit, so the common case is decided first.
-        if online.len() * 2 > self.shelves.len() + 1 {
+        if online.len() * 2 > self.file_stores.len() + 1 {
             return Vec::new();
         }
         let is_needed = |drive: &DriveId| {

@@ -74,7 +74,7 @@ impl JournalManager {
             not_whole_since_ms: Some(clock.now_ms()),
         };
         let mut manager = Self {
-            shelves: Vec::new(),
+            file_stores: Vec::new(),
             drives: BTreeSet::new(),
             quorums: Quorums {
                 epoch: position.epoch,
@@ -141,8 +141,8 @@ impl JournalManager {
     /// Reads the journal on the drives and begins the first term, or postpones the start.
     async fn start(&mut self, connection: &mut SqliteConnection) -> Result<(), String> {
         self.refresh_file_stores();
-        let (shelves, writable) = (self.shelves.clone(), self.writable());
-        let survey = tokio::task::spawn_blocking(move || Survey::take(&shelves));
+        let (file_stores, writable) = (self.file_stores.clone(), self.writable());
+        let survey = tokio::task::spawn_blocking(move || Survey::take(&file_stores));
         let survey = survey.await.map_err(|error| error.to_string())?;
         let starts = terms::starts(connection).await;
         let starts = starts.map_err(|error| error.to_string())?;
@@ -265,7 +265,7 @@ impl JournalManager {
     fn current_holders(&self, survey: &Survey) -> Vec<DriveId> {
         let mark = self.position.mark;
         let is_at_end = survey.end().is_some_and(|end| end.mark == mark);
-        let drives = self.shelves.iter().map(|file_store| file_store.drive());
+        let drives = self.file_stores.iter().map(|file_store| file_store.drive());
         drives
             .filter(|it| is_at_end && self.is_eligible(*it) && survey.has_all(*it, mark))
             .take(self.holders_wanted())

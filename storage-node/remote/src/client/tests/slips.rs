@@ -26,18 +26,18 @@ async fn slips_are_kept_on_the_drives_of_nodes() {
     let folder = TempDir::new().unwrap();
     let node = Served::start("n1", folder.path(), "127.0.0.1:0").await;
     let store = joined(&[&node], ClusterId::generate()).await;
-    let shelves = store.slips();
-    assert_eq!(shelves.len(), 2);
+    let file_stores = store.slips();
+    assert_eq!(file_stores.len(), 2);
     let slip = vec![7; 5 << 20];
     let used = tokio::task::spawn_blocking(move || {
-        let file_store = &*shelves[0];
+        let file_store = &*file_stores[0];
         assert_eq!(file_store.list().unwrap(), [""; 0]);
         put(file_store, NAME, &slip).unwrap();
         let again = put(file_store, NAME, b"other").unwrap_err();
         assert_eq!(again.kind(), std::io::ErrorKind::AlreadyExists);
         assert_eq!(file_store.list().unwrap(), [NAME]);
         assert!(get(file_store, NAME).unwrap() == slip);
-        assert_eq!(shelves[1].list().unwrap(), [""; 0]);
+        assert_eq!(file_stores[1].list().unwrap(), [""; 0]);
         for name in [
             "..",
             "backup-1",
@@ -53,10 +53,10 @@ async fn slips_are_kept_on_the_drives_of_nodes() {
         file_store.remove(NAME).unwrap();
         let gone = get(file_store, NAME).unwrap_err();
         assert_eq!(gone.kind(), std::io::ErrorKind::NotFound);
-        shelves
+        file_stores
     });
-    let shelves = used.await.unwrap();
+    let file_stores = used.await.unwrap();
     node.stop().await;
-    let away = tokio::task::spawn_blocking(move || shelves[0].list().unwrap_err().to_string());
+    let away = tokio::task::spawn_blocking(move || file_stores[0].list().unwrap_err().to_string());
     assert!(away.await.unwrap().contains("node n1"));
 }

@@ -89,7 +89,8 @@ async fn another_process_continues_a_cycle_with_its_findings() {
 async fn a_restart_compares_only_the_last_writes_until_a_cycle_is_due() {
     let world = world().await;
     let mut id = *BlobId::generate().as_bytes();
-    id[..6].copy_from_slice(&BlobId::first_made(world.clock.now_ms() - HOUR_MS).as_bytes()[..6]);
+    id[..6]
+        .copy_from_slice(&BlobId::lower_bound_at(world.clock.now_ms() - HOUR_MS).as_bytes()[..6]);
     let old = BlobId::from_bytes(id);
     world.publish(world.write(old).await, "old").await.unwrap();
     let new = world.put("new").await;

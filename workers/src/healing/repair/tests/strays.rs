@@ -1,7 +1,7 @@
 //! Tests the deletion of *strays* (recorded fragments that no blob uses) after crashes and in the
 //! presence of corrupt rows.
 
-use holdfast_metadata::repair::{Stray, StrayVerdict};
+use holdfast_metadata::repair::{Stray, StrayDecision};
 
 use super::*;
 
@@ -36,8 +36,8 @@ async fn an_interrupted_deletion_does_not_block_a_repair() {
     let (strays, new) = moved(&world, 1).await;
     world.clock.advance_ms(HOUR_MS);
     let (stray, blob) = (&strays[0], strays[0].fragment.blob);
-    let verdict = world.metadata.judge_stray(stray.clone()).await.unwrap();
-    assert_eq!(verdict, StrayVerdict::Doomed);
+    let verdict = world.metadata.check_stray(stray.clone()).await.unwrap();
+    assert_eq!(verdict, StrayDecision::Doomed);
     world.store.set_state(new, DriveState::Missing, "");
     report(&world, blob, LAST, DebtKind::Missing).await;
 

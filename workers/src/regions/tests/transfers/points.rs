@@ -96,10 +96,13 @@ async fn the_point_comes_first_and_is_offered_last() {
     let (world, bucket, point) = backlog().await;
     let (metadata, blobs) = (&world.metadata, &world.blobs);
     let mut queue = queue::Queue::default();
-    queue.set_lists(metadata.owed_lists().await.unwrap());
+    queue.set_lists(metadata.copy_queues().await.unwrap());
     while queue.read(metadata, blobs, 0, |_| true).await.unwrap() {}
     assert_eq!(queue.backlogged_buckets(), [bucket].into());
-    let awaited = metadata.owed_for_next_point(bucket, 100).await.unwrap();
+    let awaited = metadata
+        .pending_for_next_safe_point(bucket, 100)
+        .await
+        .unwrap();
     // The first blob was offered before the point was known.
     queue.prefer(awaited.clone(), blobs, |blob| blob != point[0]);
     let backlog = queue.backlog(&lane::LaneId::Large(region(EAST))).unwrap();
