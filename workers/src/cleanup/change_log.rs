@@ -59,8 +59,8 @@ impl Worker for LogTrimmer {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let trimmed = self.metadata.trim_changes(self.bounds, STEP).await?;
-        self.trimmed_rows += trimmed.trimmed_rows;
-        self.dropped_rows += trimmed.dropped_rows;
+        self.trimmed_rows += trimmed.passed;
+        self.dropped_rows += trimmed.forced;
         for late in &trimmed.late {
             tracing::error!(
                 reader = late.name,
@@ -69,7 +69,7 @@ impl Worker for LogTrimmer {
                  delivered"
             );
         }
-        Ok(if trimmed.trimmed_rows + trimmed.dropped_rows == 0 {
+        Ok(if trimmed.passed + trimmed.forced == 0 {
             Progress::Idle
         } else {
             Progress::Busy

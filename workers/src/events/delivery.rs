@@ -283,7 +283,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         if let Some(due) = self.save_due() {
             next = next.min(due);
         }
-        for ready in [self.window.next_wake_at(), self.letters.next_wake_at()] {
+        for ready in [self.window.next_at(), self.letters.next_wake_at()] {
             if let Some(at) = ready.and_then(|ready| self.postable_at(ready, now)) {
                 next = next.min(at);
             }
@@ -575,7 +575,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         let waiting = self.window.len() as u64 + backlog.changes;
         self.status_cell.change(|status| {
             status.backlog = waiting;
-            status.backlog_is_more = backlog.has_more_rows;
+            status.backlog_is_more = backlog.more;
             status.oldest_unsent_ms = oldest.or(backlog.oldest_ms);
             status.skipped = skipped;
             if blocked_since_ms.is_some() && status.blocked_since_ms.is_none() {

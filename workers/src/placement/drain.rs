@@ -287,12 +287,11 @@ impl DrainPlanner {
             return Ok(Progress::Busy);
         }
         for drive in &self.drives {
-            if !walk.is_complete() && walk.unreadable_obstacle() == 0 && !found.contains_key(drive)
-            {
+            if !walk.is_complete() && walk.unreadable() == 0 && !found.contains_key(drive) {
                 found.insert(*drive, metadata.placed_on(*drive).await?);
             }
         }
-        self.publish_count(&found, walk.unreadable_obstacle());
+        self.publish_count(&found, walk.unreadable());
         if found.values().all(|left| left.fragments == 0) {
             return Ok(Progress::Idle);
         }

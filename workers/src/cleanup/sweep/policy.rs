@@ -88,7 +88,7 @@ impl SweepPolicy {
         let now_ms = metadata.now_ms();
         // The embedded database often shares a disk with the drives, and has its own reserve.
         let is_database_full = metadata.is_embedded() && metadata.writable().is_err();
-        if is_database_full || self.blobs.known_drives().iter().any(is_space_low) {
+        if is_database_full || self.blobs.known_drives().iter().any(is_low_on_space) {
             self.space_low_at_ms = Some(now_ms);
         }
         let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < STAYS_LOW_MS;

@@ -94,7 +94,7 @@ impl Run<'_> {
         page: &BlobPage,
         page_after: Option<BlobId>,
     ) -> Result<Listings, VerifyError> {
-        let expected = expected(page, &self.verifier.region);
+        let expected = expected_fragments(page, &self.verifier.region);
         let mut lists = Listings::default();
         for cursor in cursors {
             loop {

@@ -170,7 +170,7 @@ impl Run<'_> {
             "change log row {} records `{}` of version {} at sequence {}",
             change.number, change.kind, change.version_id, change.sequence
         );
-        let object = object(change);
+        let object = affected_by_change(change);
         if change.is_contradicted() {
             let now = match (change.version_sequence, change.head_sequence) {
                 (_, Some(head)) if head < change.sequence => {

@@ -490,5 +490,5 @@ async fn a_region_re_encodes_its_own_copies_and_one_without_drives_is_not_waited
         }
         rounds(&mut worker).await;
     }
-    assert_eq!(job().await.state, JobState::CopyStats);
+    assert_eq!(job().await.state, JobState::Done);
 }
