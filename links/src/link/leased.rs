@@ -49,7 +49,7 @@ mod tests {
     use holdfast_metadata::MetadataConfig;
     use holdfast_metadata::cluster::lease::Fence;
     use holdfast_types::{Region, SystemClock};
-    use tokio::time::{Instant, pause, send_next};
+    use tokio::time::{Instant, advance, pause};
 
     use super::*;
 
@@ -81,7 +81,7 @@ mod tests {
 
         let mut received = leased.send(upload()).await.unwrap().into_body();
         assert_eq!(received.try_next().await.unwrap().unwrap(), "x");
-        send_next(term).await;
+        advance(term).await;
         assert!(matches!(
             received.try_next().await,
             Err(Error::Connection(_))
