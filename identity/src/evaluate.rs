@@ -3,7 +3,7 @@
 //! 1. A Deny in any policy wins. The only exception is the owner's root key managing the bucket
 //!    policy.
 //! 2. The key's *limit*, an optional policy that caps what one access key may do, must allow the
-//! request.
+//!    request.
 //! 3. Within the owner's account, one Allow is enough: the root key, the user's policies, or a
 //!    statement or grant that names the user or everyone.
 //! 4. From outside that account, the resource must allow the request, and a user also needs an

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, Damage, DebtObserver, FragmentReport, PutSpec};
-use holdfast_macros::boxed;
 use holdfast_metadata::command::{NewBlob, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind, Policy, Version};
 use holdfast_metadata::repair::samples::{SampleRule, Share};

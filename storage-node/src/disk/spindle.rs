@@ -1,8 +1,8 @@
 //! Decides whether a drive is on a hard disk, where writes should be arranged to save seeks.
 //!
-//! The kernel's `queue/rotational` alone is not enough, because many virtual disks on flash report
-//! 1. So the device must also sync as slowly as a hard disk. The result affects only speed and CPU
-//! time, and may change at any moment.
+//! The kernel's `queue/rotational` alone is not enough, because many virtual disks on flash set it
+//! too. So the device must also sync as slowly as a hard disk. The result affects only speed and
+//! CPU time, and may change at any moment.
 
 use std::fs;
 use std::sync::atomic::{AtomicU8, Ordering};

@@ -108,7 +108,7 @@ async fn the_point_comes_first_and_is_offered_last() {
     let backlog = queue.backlog(&lane::LaneId::Large(region(EAST))).unwrap();
     let offered = backlog.take_least_urgent(|_| true).unwrap();
     assert!(!point.contains(&offered.1.blob));
-    backlog.put_back(Turn::Written, awaited[0].clone());
+    backlog.put_back(CopyPriority::Written, awaited[0].clone());
     backlog.put_back(offered.0, offered.1);
     let mut take_all = |has_spare_capacity| {
         let taken = std::iter::from_fn(|| backlog.take(|_| true, |_| has_spare_capacity));
