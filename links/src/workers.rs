@@ -64,7 +64,9 @@ async fn pause(is_in_use: bool) {
     tokio::time::sleep(Duration::from_millis(if is_in_use { 200 } else { 1000 })).await;
 }
 
-/// The settings whose change restarts a job. A renewed temporary key is passed to the running jobs instead.
+/// Returns the settings of all links by name. A job is restarted when those of its link change.
+/// Temporary keys are left out, so that a renewal restarts nothing: the new key is passed to the
+/// open connection instead.
 async fn links_by_name(engine: &Engine) -> Result<HashMap<Option<String>, Link>, WorkError> {
     let mut links = HashMap::new();
     for link in engine.metadata.links(None).await? {
@@ -113,7 +115,8 @@ impl Worker for ImportWorker {
     async fn work(&mut self) -> Result<Progress, WorkError> {
         self.jobs.collect(report_failure);
         self.running = self.metadata.imports(None).await?;
-        // The record of a deleted bucket has no name, and is cleaned up.
+        // An import whose bucket was deleted has an empty name. It gets a job too, which cleans up
+        // its records.
         self.running.retain(|it| {
             it.name.is_empty()
                 || it.job.phase.is_running() && it.job.region == *self.metadata.region()
@@ -130,7 +133,9 @@ impl Worker for ImportWorker {
             .map(|it| (it.bucket, settings(it)))
             .collect();
         self.jobs.retain(|id, it| wanted.get(id) == Some(it));
-        // A release's second round needs the space that the first rounds of all buckets free.
+        // A *release* imports a stopped MinIO's files and deletes them, in two rounds. A bucket's
+        // second round waits for the first rounds of all buckets, because it needs the space that
+        // they free.
         let is_freeing = self.running.iter().map(|it| &it.job).any(|it| {
             it.phase == ImportPhase::Copying && it.pass.releases && !it.pass.is_second_round
         });
@@ -145,7 +150,8 @@ impl Worker for ImportWorker {
                 import.job.phase,
                 ImportPhase::Counting | ImportPhase::Copying | ImportPhase::Verifying
             );
-            // Buckets that are being finished do not wait for those that are being copied.
+            // The short final phases may exceed the limit, so that they don't wait for the copying
+            // of other buckets.
             if self.jobs.running() < IMPORTS_AT_ONCE * if is_long { 1 } else { 2 } {
                 self.jobs.start(import.bucket, settings(import), || {
                     self.engine.clone().run_import(import.clone())
@@ -217,8 +223,9 @@ impl Worker for LinkWorker {
         LINKS
     }
 
-    /// Declines the lease if this region is down and another has a worker. Mirrors and rules within
-    /// this store write in the worker's region.
+    /// Declines the lease if this region is declared down and a region that is up has a worker.
+    /// Replication can write to this store's buckets, and those writes go to the worker's own
+    /// region.
     async fn declines_lease(&mut self) -> Result<bool, MetadataError> {
         if self.metadata.is_embedded() {
             return Ok(false);
@@ -256,7 +263,8 @@ impl Worker for LinkWorker {
         self.jobs.retain(|id, it| wanted.get(id) == Some(it));
         let now_ms = self.metadata.now_ms();
         for route in routes.into_iter().filter(|it| !it.plan.is_disabled()) {
-            // Mirrors are not compared periodically, because their source may be in use again.
+            // A mirror sends an imported bucket's changes back to its source. It is not compared
+            // periodically, because clients may have gone back to using that source.
             if !route.is_comparing
                 && !route.plan.is_mirror()
                 && (route.compared_ms.abs_diff(now_ms) > COMPARE_EVERY_MS

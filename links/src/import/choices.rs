@@ -6,8 +6,9 @@
 //! record, for which the operator can choose to keep the state `here`, the one `there` at the
 //! source, or `both`, which accepts the difference.
 //!
-//! A key with a record is compared byte by byte in every *pass* (a walk over the source's listing),
-//! so only a repair or a choice clears the record.
+//! A *pass* is one walk over the source's listing. Each pass compares a key that has a record byte
+//! by byte, so the record is cleared only when a repair or a choice has really removed the
+//! difference.
 
 use futures::FutureExt;
 use holdfast_metadata::imports::{KeyState, RecordReason, SourceState};
@@ -24,17 +25,19 @@ use super::source::Source;
 use super::sync_key::{Depth, KeySync, Mode, UNREADABLE, listed_fields};
 use crate::remote::{Result, TransferError};
 
+/// Why a version differs. "Here" is this store, and `theirs` is the state at the source.
 pub(super) enum Cause {
     /// The copy is missing or outdated. Copying again repairs it, unless a client has changed the
     /// version.
     Outdated(&'static str),
-    /// A change here hides a later object that this store never saw.
+    /// A client has changed the key here, and the source has a later object that this store never
+    /// saw.
     BothWrote,
     /// A client wrote the version to the source after the switch.
     AfterSwitch,
     /// The source has an older object than the one that was copied.
     Older(ImportPosition),
-    /// The version's tags or object lock differ. `source_state` are those at the source.
+    /// The version's tags or object lock differ. `theirs` has those at the source.
     Labels {
         theirs: SourceState,
         is_conflict: bool,
@@ -50,8 +53,8 @@ pub(super) enum Cause {
     /// An old version that only the source has, of a key whose local changes are sent back to the
     /// source. It can't be ordered among the versions here.
     Unknown,
-    /// An old version that was sent back to the source has since been given these tags or this lock
-    /// there.
+    /// An old version was sent back to the source, and a client has since changed its tags or its
+    /// lock there. The field has the new values.
     RelabelledCopy(SourceState),
 }
 
@@ -91,12 +94,13 @@ impl Finding {
         matches!(self.cause, Cause::Deleted | Cause::Absent)
     }
 
+    /// Whether this store may have the only copy of the object.
     const fn is_only_here(&self) -> bool {
         self.is_absent() || matches!(self.cause, Cause::Older(_))
     }
 
-    /// Returns the kind to use in the fingerprint. A choice about an absent version stays valid
-    /// however a later pass classifies the absence.
+    /// Returns the kind to use in the fingerprint. `Deleted` and `Absent` get the same kind, so
+    /// that a choice stays valid if a later pass changes one into the other.
     const fn kind_for_choice(&self) -> DifferenceKind {
         match self.is_absent() {
             true => DifferenceKind::Conflict,
@@ -213,7 +217,8 @@ impl KeySync<'_> {
             ..self.source.clone()
         };
         let keeps_local_state = record.is_some_and(|it| keeps_local(it) && !is_left_out(it));
-        // Without an attempt to copy it, a verification would report an accepted key as missing.
+        // The operator has accepted that this key can't be copied. Even a verification then tries
+        // to copy it, because it would otherwise report the key as missing.
         let is_accepted_as_left_out = record.is_some_and(|it| keeps_local(it) && is_left_out(it));
         let mode = Mode {
             depth: record.map_or(self.mode.depth, |_| Depth::Bytes),
@@ -299,6 +304,7 @@ impl KeySync<'_> {
         Ok(())
     }
 
+    /// Combines a key's findings into the one difference that is stored for the key.
     fn summary(
         &self,
         findings: &[Finding],
@@ -402,6 +408,7 @@ impl KeySync<'_> {
         Ok(())
     }
 
+    /// Writes the source's version as an ordinary new object, which becomes current here.
     async fn write_on_top(&self, finding: &Finding) -> Result<()> {
         let mode = CopyMode::on_top_of(finding.own.as_ref());
         self.engine

@@ -182,7 +182,8 @@ impl VersionCopy<'_> {
 
     async fn copy_whole(self, description: Description, bytes: ByteStream) -> Result<()> {
         let mut claims = no_claims();
-        // The checksum of a multipart object may be a checksum of its parts' checksums.
+        // The checksum of a multipart object may be a checksum of its parts' checksums, so it can't
+        // be used to check the whole body.
         if let Some(checksum) = description
             .checksum
             .clone()
@@ -190,9 +191,10 @@ impl VersionCopy<'_> {
         {
             claims.checksum = ChecksumClaim::Value(checksum);
         }
-        // With SSE-S3, assume that the ETag is an MD5: most stores follow AWS, and a proxy may hide
-        // that a store is AWS. It may not be one at MinIO, or at a Holdfast that has imported the
-        // object.
+        // If an object with SSE-S3 has no checksum, its ETag is the only way to check the bytes.
+        // Assume that the ETag is an MD5: most stores follow AWS, and a proxy may hide that a store
+        // is AWS. The assumption may be wrong for MinIO, and for a Holdfast that has itself
+        // imported the object.
         let is_only_check = description.has_server_key
             && description.checksum.is_none()
             && !self.source.was_minio();
@@ -243,7 +245,8 @@ impl VersionCopy<'_> {
             upload_id: upload_id.clone(),
         };
         let mut unfinished = AbortOnDrop(Some((self.owner.clone(), abort)));
-        // After `Changed` the whole copy starts again.
+        // `Changed` means that the object was replaced at the source. Retrying the part would not
+        // help, so the whole copy starts again.
         let is_retried = |error: &TransferError| {
             error.is_transient() && !matches!(error, TransferError::Changed)
         };
@@ -344,6 +347,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
+/// Options for a body without an expected MD5 or checksum. A CRC is still computed for it.
 const fn no_claims() -> BodyClaims {
     BodyClaims {
         md5: None,

@@ -2,11 +2,13 @@
 //!
 //! An *import* copies a bucket from another S3 service (the *source*) while clients already use it
 //! here. The *switch* is the moment from which, according to the operator, no client writes to the
-//! source. Until then, such a copy is *hidden* from clients, and `import sync --delete` removes it.
-//! A delete can't be distinguished from a lost drive or a rollback, so the bytes are always *set
-//! aside*: they move to another bucket. The copy stays visible, as a conflict, if the source shows
-//! signs of a rollback, if it looks wiped, or if clients may have relied on the copy since the
-//! switch.
+//! source. Until the switch, a copy that the source lacks is *hidden* from clients, and
+//! `import sync --delete` removes it.
+//!
+//! A delete at the source can't be distinguished from a lost drive or a rollback. So the removed
+//! copy is *set aside*: it moves to another bucket. The copy instead stays visible, as a conflict,
+//! if the source shows signs of a rollback, if the source looks wiped, or if clients may have
+//! relied on the copy since the switch.
 
 use std::collections::BTreeMap;
 
@@ -138,7 +140,8 @@ impl Engine {
                 return Ok(());
             }
             let theirs = source.all_versions_of(key, &state).await?;
-            // Copies older than the source's current version can wait for a pass.
+            // A copy that is older than the source's current version is not the key's current
+            // state. It is left to the background sync.
             let (mut copies, current) = (absent_copies(&state, &theirs), theirs.first());
             copies
                 .retain(|own| current.is_none_or(|it| own.last_modified_ms >= it.last_modified_ms));
@@ -150,7 +153,7 @@ impl Engine {
         unless_ended(follow.boxed().await).map(drop)
     }
 
-    /// Removes a copy. `Refused` if its bytes should be kept and can't be.
+    /// Removes a copy. Fails with `Refused` if the copy should be set aside and can't be.
     pub(super) async fn dispose_of(
         &self,
         source: &Source,
@@ -177,9 +180,9 @@ impl Engine {
         Ok(self.metadata.retract_imported(copy).await?)
     }
 
-    /// Returns the name of the set-aside bucket, and creates it if needed. It has versioning, and
-    /// only root keys can use it, because a user's Deny for the imported bucket would not apply
-    /// there.
+    /// Returns the name of the set-aside bucket, and creates the bucket if needed. It has
+    /// versioning. Only root keys can use it, because a policy that denies a user the imported
+    /// bucket would not apply to this one.
     ///
     /// Also returns a metadata handle for it, because the handle of a client's request can change
     /// only the request's bucket.
@@ -254,7 +257,7 @@ fn root_only_policy(bucket: &str) -> String {
 }
 
 impl KeySync<'_> {
-    /// A pass's decision about a copy that the source lacks.
+    /// Decides what the background sync does with a copy that the source lacks.
     pub(super) async fn disposal_of(&self, copy: &Version) -> Result<Disposal> {
         let (source, mode) = (self.source, self.mode);
         if !mode.is_pass || self.engine.is_under_compliance(copy).await? {

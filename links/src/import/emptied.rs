@@ -1,10 +1,10 @@
 //! Detects that the source of an import was wiped, or that its address now leads to another store.
 //!
-//! A comparison with such a source would find nothing missing, and `import sync --delete` would
-//! remove the only copies. The source need not be empty: clients, or this store's mirror of local
-//! changes, may have written to it since. So each *pass* (a walk over the source's listing) first
-//! looks for a version that it knows from before. An *awaited* key is one that an earlier pass
-//! listed but did not copy.
+//! A comparison with such a source would find nothing left to copy, and `import sync --delete`
+//! would remove the only copies. A wiped source need not be empty: clients may have written to it
+//! since, and so may the *mirror*, which sends local changes back to the source. So each *pass* (a
+//! walk over the source's listing) first looks for a version that this store already knows. An
+//! *awaited* key is one that an earlier pass listed but did not copy.
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{ImportJob, KeyState, PassCursor};
@@ -19,8 +19,8 @@ pub(super) struct EmptiedCheck<'a> {
     source: &'a Source,
     metadata: &'a Metadata,
     awaited_keys: Vec<String>,
-    /// The page on which the source last had a known version. Checking it first saves a scan for
-    /// each page.
+    /// The page of the listing on which a known version was last found. That page is checked first,
+    /// so that a suspect page does not cause a scan of the whole source.
     found_at: PassCursor,
     /// The bucket has a new creation date, so only an imported version can prove that it is the
     /// same bucket.
@@ -70,9 +70,12 @@ impl<'a> EmptiedCheck<'a> {
         }
     }
 
-    /// Whether the source has lost an imported version and kept none, or has lost an awaited key and kept nothing.
+    /// Returns whether the source looks wiped. That requires that it has no version that this store
+    /// knows. In addition it must have lost an imported version, or have a new creation date, or
+    /// have lost an awaited key and list no version from before the last pass.
     ///
-    /// Must run before a pass copies anything, because its copies of another store's old objects would hide the loss.
+    /// Must run before a pass copies anything. If the source is now another store, the pass would
+    /// import that store's old objects, and they would then count as known versions.
     pub(super) async fn is_emptied(&mut self) -> Result<bool> {
         self.may_be_another_bucket = self.source.may_be_another_bucket().await?;
         let (metadata, bucket) = (self.metadata, self.source.bucket);

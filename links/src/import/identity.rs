@@ -20,7 +20,9 @@ use crate::remote::{Result, TransferError};
 /// The signs of a rollback in one listing of the whole source.
 #[derive(Default)]
 pub(super) struct RollbackEvidence {
-    /// The source's newest version from the time when it was last known to be complete.
+    /// The source's newest version among those that are dated up to `intact_until_ms`, the time at
+    /// which the source was last known to be complete. If the source still has this version, it was
+    /// not rolled back to an earlier time.
     witness: Option<Version>,
     /// The source has an older object or setting than the one that was copied.
     has_older_state: bool,
@@ -64,8 +66,9 @@ impl Source {
             .map(|it| it.1))
     }
 
-    /// Whether the creation date has changed. A pass accepts the new one if the bucket still has known objects, because
-    /// AWS also changes it with the bucket's settings.
+    /// Returns whether the bucket's creation date has changed. That is no proof of another bucket,
+    /// because AWS also changes the date when a setting changes. So a pass accepts the new date if
+    /// the bucket still has known objects.
     pub(crate) async fn may_be_another_bucket(&self) -> Result<bool> {
         let Some(known) = &self.facts.created else {
             return Ok(false);
@@ -73,8 +76,9 @@ impl Source {
         Ok(self.read_created().await?.is_some_and(|it| it != *known))
     }
 
-    /// Returns whether a version is old enough to identify the source. A newer one proves nothing:
-    /// it may have been written after a wipe, and imported for a client's request.
+    /// Returns whether a version is no newer than the newest one that a complete pass has listed.
+    /// Only such a version can prove that the source is the same bucket. A newer one may have been
+    /// written after a wipe, and then imported for a client's request.
     pub(super) fn is_earlier(&self, listed: &Version) -> bool {
         self.newest_listed_ms
             .is_none_or(|ms| listed.last_modified_ms <= ms)
@@ -92,7 +96,8 @@ impl Source {
         }
     }
 
-    /// Whether clients' requests follow the source's deletes: before the switch, and while it is the same bucket.
+    /// Returns whether an object that is deleted at the source also counts as deleted for clients
+    /// here. That is so only before the switch, and while the source is the same bucket.
     pub(super) async fn decides_deletes(&self) -> Result<bool> {
         let facts = &self.facts;
         let is_released = facts
@@ -142,7 +147,7 @@ impl Source {
         Ok(found.is_some_and(|it| it.etag == witness.etag))
     }
 
-    /// Returns the source's history, which is read once per pass.
+    /// Returns the signs of a rollback. They are collected once per pass.
     async fn history(&self, metadata: &Metadata) -> Result<&RollbackEvidence> {
         self.history
             .get_or_try_init(|| self.read_history(metadata))
@@ -158,7 +163,8 @@ impl Source {
         while let Some(cursor) = next {
             let page = Page::join(self, metadata, &cursor).await?;
             for (key, (listed, state)) in &page.keys {
-                // The copy may have arrived after the listing.
+                // List the key again: its copy here may be of a version that was written after the
+                // page was listed.
                 history.has_older_state = history.has_older_state
                     || has_older_object(listed, state)
                         && has_older_object(&self.versions_of(key).await?, state);

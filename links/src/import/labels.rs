@@ -12,8 +12,8 @@ use crate::Engine;
 use crate::remote::Result;
 
 impl Engine {
-    /// Returns the labels that an imported version will have when the import finishes. Until then,
-    /// a compliance retention is stored in a weaker mode.
+    /// Returns the labels that an imported version will have when the import finishes. Until the
+    /// import finishes, a compliance retention is stored in a weaker mode.
     pub(super) async fn labels_of(&self, own: &Version) -> Result<SourceState> {
         let mut labels = SourceState::from(own);
         if let Some(retention) = &mut labels.lock.retention
@@ -82,8 +82,9 @@ fn changed_side<'a, T: PartialEq>(
     (label(base?) == label(ours)).then_some(theirs)
 }
 
-/// Returns whether `lock` may predate `known`. A hold that a client has lifted is `OFF`, not
-/// absent, and retention usually only grows.
+/// Returns whether `lock` may be an earlier state of the lock than `known`, which would indicate a
+/// rollback. Two signs count. The retention is weaker, although retention usually only grows. Or a
+/// legal hold is absent, whereas a hold that a client has lifted is `OFF`.
 fn may_be_older(lock: LockState, known: LockState, now_ms: u64) -> bool {
     let is_weakened = known
         .retention

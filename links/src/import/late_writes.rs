@@ -3,7 +3,7 @@
 //!
 //! Dates are not enough: AWS dates a multipart object by the start of its upload, and lists whole
 //! seconds. So the import's last *pass* (a walk over the source's listing) records the versions
-//! that it compares, and every other version counts as late.
+//! that it compares. Every version that is not in that record counts as a late write.
 
 use std::collections::BTreeSet;
 
@@ -39,8 +39,9 @@ enum ComparedVersions {
     Recorded(BTreeSet<VersionDigest>),
     /// The versions before this date. MinIO dates an object by the end of its upload.
     Before(u64),
-    /// The single-part versions before this date, because a multipart object may be later than its
-    /// date. For imports by releases up to 0.22, which kept no record.
+    /// The single-part versions before this date. Multipart objects are excluded, because their
+    /// upload may have ended after their date. Used for imports by releases up to 0.22, which kept
+    /// no record.
     WholeBefore(u64),
 }
 
@@ -78,8 +79,9 @@ impl Engine {
         };
         let page = Page::list(&source, &from).await?;
         let compared = self.compared(&import, &source, &page).await?;
-        // A mirror sends this store's changes back to the source. Its earlier writes stay as old
-        // versions there, and this store may no longer have any record of them.
+        // A mirror sends this store's changes back to the source. Its earlier writes stay there as
+        // old versions, of which this store may have no record any more. They would look like late
+        // writes, so with a mirror only current versions are checked.
         let checks_old_versions =
             mirror.is_none() && matches!(compared, ComparedVersions::Recorded(_));
         let mut found = LateWrites {

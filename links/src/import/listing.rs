@@ -5,9 +5,9 @@
 //! Keys only move from the source to this store, so a key that is copied in between is found twice
 //! and never missed.
 //!
-//! A client's change here *overrides* the source's version. All other keys follow the source until
-//! the *switch*, from which no client writes there. So a local *copy* is hidden if the source has
-//! deleted its version.
+//! A client's change here *overrides* the source's version. For all other keys the source is
+//! authoritative until the *switch*, the moment from which no client writes there. So until then, a
+//! version that was imported (a *copy*) is hidden if the source has deleted it.
 
 mod minio;
 
@@ -32,6 +32,7 @@ const KEYS_TO_FIND_ONE: usize = 19;
 /// Listing entries by key or common prefix.
 type Entries = BTreeMap<Vec<u8>, Vec<ListEntry>>;
 
+/// One listing request. `has_versions` is true if it lists versions instead of objects.
 struct Merge<'a> {
     engine: &'a Engine,
     source: Source,
@@ -322,8 +323,9 @@ impl Merge<'_> {
             });
         }
         let here: std::collections::HashSet<_> = versions.iter().map(|it| &it.version_id).collect();
-        // A copy that a client has retagged still marks where the source's newer versions end. Its
-        // date may lack the milliseconds.
+        // A copy that a client has retagged stays in `at_source`, because it marks where the
+        // source's newer versions end. Dates alone can't show that: the copy's date may lack the
+        // milliseconds.
         let copies: std::collections::HashSet<_> = versions
             .iter()
             .filter(|it| it.is_imported())

@@ -25,7 +25,8 @@ use crate::remote::Result;
 const POLL_EVERY: Duration = Duration::from_millis(100);
 const POLLS_BEFORE_NOTICE: u32 = 100;
 
-/// Whether a client wrote this version of a mirrored key directly to the source, and its bytes never came here.
+/// Returns whether a client wrote this version of a mirrored key directly to the source, and this
+/// store never had its bytes.
 pub(super) fn is_unknown(theirs: &Version, state: &KeyState) -> bool {
     let id = &theirs.version_id.0;
     state.is_detached()
@@ -45,7 +46,8 @@ fn covers(known: &SourceState, theirs: &SourceState) -> bool {
 }
 
 impl KeySync<'_> {
-    /// Compares a version of the source that is not imported and is noncurrent on either side, if its key is mirrored.
+    /// Compares an old version of a mirrored key. `theirs` is a version at the source that was not
+    /// imported, and that is noncurrent there or here. Returns `None` if the key is not mirrored.
     pub(super) async fn old_mirrored_difference(
         &self,
         theirs: &Version,
@@ -95,7 +97,8 @@ impl Engine {
         .map(drop)
     }
 
-    /// Adds the mirror's differences to the tally. An object that can't be sent is safe here, and does not count.
+    /// Adds the mirror's unresolved differences to the totals of the pass. An object that the
+    /// mirror can't send does not count, because it is safe in this store.
     pub(super) async fn count_mirrored_differences(&self, import: &mut Import) -> Result<()> {
         let routes = self.metadata.routes(Some(import.bucket)).await?;
         let Some(mirror) = routes.iter().find(|it| it.plan.is_mirror()) else {

@@ -8,8 +8,9 @@
 //! - `pass` walks the source and calls `sync_key`, which calls `copy` and `labels`.
 //! - `choices` records the differences that remain.
 //! - `deleted` handles copies that the source no longer has.
-//! - `volume::pass` copies from MinIO's volume as far as `space` allows. In a `release` it also
-//!   deletes MinIO's files, and `release_space` forecasts the space for that.
+//! - `volume::pass` copies from MinIO's volume as much as the free space allows (`space`). During a
+//!   `release` it also deletes MinIO's files. `release_space` forecasts the space that a release
+//!   needs.
 //! - `returned` finds the conflicts after MinIO has run again.
 //!
 //! The *volume* is the set of drive folders of a stopped MinIO, which can be a source too.

@@ -42,8 +42,9 @@ use progress::{Forecast, KeysAhead, cost};
 /// Maximum number of keys by which the pass runs ahead of a slow key.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// The pauses, in seconds, between the attempts of a verification while this store is unavailable
-/// (503). They are limited, because a lost copy also gets 503 until its loss is recorded.
+/// The pauses, in seconds, between a verification's attempts to read a key while this store
+/// responds with status 503. The attempts are limited, because a copy that is lost for good gets
+/// the same status until its loss is recorded.
 const OUTAGE_PAUSES: [u64; 5] = [2, 4, 8, 16, 32];
 const MAX_LISTED_PROBLEMS: usize = 50;
 const MAX_AWAITED_KEYS: usize = 50;
@@ -119,7 +120,8 @@ impl Engine {
             .collect();
         if phase != ImportPhase::Counting {
             self.count_mirrored_differences(import).boxed().await?;
-            // Again, because the walk may have taken days, and lifecycle starts after the last one.
+            // Merge the settings again, because the walk may have taken days. The lifecycle rules
+            // take effect after the last pass, so they must be up to date.
             for (name, reason) in self.follow_settings(import).boxed().await? {
                 add_problem(
                     &mut import.job.pass.tally,
@@ -435,7 +437,8 @@ impl Walk {
             match sync.resolve_return(known, record, space).boxed().await? {
                 AfterReturn::Unaffected => (listed, record, false),
                 AfterReturn::Resolved => {
-                    // The conflict has kept the earlier syncs from following MinIO's deletes.
+                    // While the conflict was open, syncs did not apply MinIO's deletes to this key.
+                    // Apply them now.
                     sync.mode.deletes = mode.repairs;
                     (None, None, false)
                 }
@@ -488,7 +491,8 @@ impl Walk {
         record: Option<&DifferenceRecord>,
     ) -> Result<Outcome> {
         let mode = sync.mode;
-        // The link's slot is free for others during a pause.
+        // Each attempt takes a transfer slot of the link for itself, so that other keys can use the
+        // slot during a pause.
         let attempt = |listed| {
             let slots = &self.source.remote.slots;
             async move {
@@ -511,7 +515,9 @@ impl Walk {
                 None => self.has_stopped_waiting.store(true, Ordering::Relaxed),
             }
         }
-        // The second round is for an outage that ended just before the probe.
+        // After an error from the source, a probe tells whether the source is down or only this key
+        // fails. A transient error is retried once even if the probe succeeds, because an outage
+        // may have ended just before the probe.
         for is_last in [false, true] {
             match &result {
                 _ if is_unavailable_here(&result) && mode.repairs && mode.depth < Depth::Bytes => {

@@ -24,8 +24,8 @@ use super::volume::space::Reservation;
 use crate::Engine;
 use crate::remote::{Description, Result, TransferError};
 
-/// Maps `Changed` to `None`, so that a request that outlasts the import continues with the local
-/// rows.
+/// Maps `TransferError::Changed`, which here means that the import has ended, to `None`. A request
+/// that outlasts the import then continues with the local rows.
 pub(super) fn unless_ended<T>(
     result: std::result::Result<T, impl Into<TransferError>>,
 ) -> Result<Option<T>> {
@@ -47,9 +47,12 @@ fn is_decided_here(own: &VersionState, id: Option<&str>) -> bool {
     }
 }
 
+/// Returns whether the source's version is at least as new as the copy `own`. Fails if it is, and
+/// the source's bucket may have been replaced by another.
 async fn is_newer(source: &Source, key: &str, theirs: &Version, own: &Version) -> Result<bool> {
     let mut written_ms = theirs.last_modified_ms;
-    // Only listings have milliseconds.
+    // The date from a HEAD has whole seconds. Within the same second, get the milliseconds from a
+    // listing.
     if written_ms / 1000 == own.last_modified_ms / 1000 {
         written_ms = source
             .versions_of(key)
@@ -124,7 +127,8 @@ impl Engine {
         if let Some(copy) = &own.version
             && !is_newer(&source, key, &theirs, copy).await?
         {
-            // An older version is current there if the newer ones were deleted by their ids.
+            // The source's current version is older than the copy here. That is legitimate if a
+            // client has deleted the newer versions there by their ids.
             let is_uncovered = copy.version_id != theirs.version_id
                 && source.find(key, Some(&copy.version_id.0)).await?.is_none()
                 && self.is_hidden(&source, &own).await?;
@@ -134,7 +138,8 @@ impl Engine {
                 SourceLookup::Here
             });
         }
-        // Reads continue while the database takes no writes. Without the record, a later write may be reported as a conflict.
+        // A failure to record the read is only logged, so that reads continue while the database
+        // takes no writes. Without the record, a later write may be reported as a conflict.
         if known.seen.is_none_or(|it| it.etag != theirs.etag)
             && let Err(error) = unless_ended(self.record_read(&theirs).await)
         {
@@ -160,7 +165,8 @@ impl Engine {
                 != Description::metadata_headers(&theirs.attributes))
     }
 
-    /// Lets clients and the mirror replace this version of the source, and makes passes visit its key.
+    /// Records that a client has read this version of the source. Clients and the mirror may then
+    /// replace it without a conflict, and the background sync visits its key.
     pub(super) async fn record_read(&self, theirs: &Version) -> Result<()> {
         if theirs.is_current || theirs.version_id.is_null() {
             self.metadata
@@ -280,7 +286,8 @@ impl Engine {
         sync.record_loss_at_source().await
     }
 
-    /// Records an imported version that a client is about to change.
+    /// Records the labels of an imported version before a client changes it. They are the base of
+    /// later merges with the source's labels.
     pub(super) async fn record_before_change(
         &self,
         bucket: BucketId,

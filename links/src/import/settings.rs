@@ -183,7 +183,8 @@ impl Source {
         {
             return Err(TransferError::Refused("the key needs s3:GetObjectRetention and s3:GetObjectLegalHold, or objects would lose their locks".to_owned()));
         }
-        // MinIO's and AWS's additions, which leave the meaning of the rest unchanged.
+        // Remove elements that MinIO and AWS add. The rest of the document means the same without
+        // them.
         for element in [
             "ExcludedPrefixes",
             "ExcludeFolders",
@@ -199,7 +200,9 @@ impl Source {
         foreign_tags::leave_out(setting.name, document, notes)
     }
 
-    /// Whether the start would replace a setting of the bucket here, or keep one that can delete or publish objects.
+    /// Returns whether the bucket here has a setting that conflicts with the source's document
+    /// `there`. That is so if the import would replace a setting that the user chose, or would keep
+    /// a lifecycle or policy that the source lacks.
     async fn clashes(
         &self,
         engine: &Engine,

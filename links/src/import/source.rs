@@ -40,7 +40,8 @@ pub(crate) struct Source {
     pub(super) name: BucketName,
     pub(super) remote_name: String,
     pub(super) facts: SourceFacts,
-    /// The last pass is running, so no later one would fetch a key that a client reads.
+    /// Whether the import's last pass is running. No later pass would copy a key that a client
+    /// reads now, so the read copies it.
     pub(super) is_finishing: bool,
     /// Whether an ETag that looks like an MD5 has to be that of the received bytes.
     pub(super) checks_etags: bool,
@@ -157,8 +158,10 @@ impl Source {
         self.facts.hides_keys || self.facts.volume.is_some()
     }
 
-    /// See [`Self::checks_etags`]. With `--no-compat`, the ETag of an upload or a part is a random UUID.
-    /// On MinIO's volume, the checksums of the blocks protect such objects.
+    /// Returns whether the version's bytes are checked against its ETag. See
+    /// [`Self::checks_etags`]. If MinIO ran with `--no-compat`, the ETag of an upload or a part is
+    /// a random UUID. So on MinIO's volume such ETags, and all multipart ETags, are not checked.
+    /// The checksums of MinIO's blocks protect those objects.
     pub(super) fn checks_etag_of(&self, version: &Version) -> bool {
         let is_uuid = matches!(
             version.etag.as_bytes().get(12..17),
@@ -277,13 +280,16 @@ impl Source {
                     && !error.may_be_from_proxy()
                     && error.header("x-amz-delete-marker") != Some("true") =>
             {
-                // Only MinIO says whether the key or the whole bucket is missing.
+                // Only MinIO says whether the key or the whole bucket is missing. With other
+                // stores, check that the bucket exists.
                 if error.header("x-minio-error-code") != Some("NoSuchKey") {
                     self.request(Method::HEAD, "").send().await?;
                 }
                 return Ok(None);
             }
-            // A delete marker, a name or an id that the source can't have, SSE-C, or a proxy: a HEAD does not say which.
+            // The response to a HEAD has no body that would give the cause. It may be a delete
+            // marker, a name or an id that the source can't have, SSE-C, or a proxy. A listing of
+            // the key decides.
             Err(error) if matches!(error.status(), Some(400 | 404 | 405)) => {
                 let mut versions = self.versions_of(key).await?.into_iter();
                 return match versions.find(|it| id.is_none_or(|id| it.version_id.0 == id)) {

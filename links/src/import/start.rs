@@ -260,7 +260,8 @@ impl Engine {
             };
             let started = start.await;
             if started.is_err() && existing.is_none() {
-                // To clients, an empty bucket would look as if their data were gone.
+                // Delete the bucket that was just created. To clients, an empty bucket would look
+                // as if their data were gone.
                 let _kept_if_in_use = self.metadata.delete_bucket(source.name.as_str()).await;
             }
             started

@@ -58,7 +58,8 @@ impl Engine {
                 import.name
             )));
         }
-        // An older release kept no record of the keys whose bytes differ.
+        // An older release did not record which keys had differing bytes. If its last pass found
+        // problems, this pass must compare all bytes again.
         let has_unrecorded = import.job.source.url.is_none()
             && import.job.pass.is_deep
             && import.job.pass.tally.problems > 0;
@@ -78,7 +79,9 @@ impl Engine {
             import.job.pass = Pass {
                 began_ms: self.metadata.now_ms(),
                 is_deep: step == ImportStep::Verify { quick: false },
-                // The import of a volume is rarely stopped, and its dates come from this machine's clock.
+                // The record of the last pass serves to find later writes to the source. A volume
+                // needs none: its import is rarely stopped, and its dates come from this machine's
+                // clock.
                 is_recorded: phase == ImportPhase::Finishing && import.job.source.volume.is_none(),
                 ..Pass::default()
             };

@@ -55,7 +55,7 @@ pub(super) struct Mode {
     /// Whether this is part of a pass over the whole bucket, not of a client's request or the
     /// mirror.
     pub(super) is_pass: bool,
-    /// The key has a recorded conflict, which only a choice ends.
+    /// The key has a recorded conflict, which only the operator's choice ends.
     pub(super) is_disputed: bool,
     /// A write to the source after the switch is a conflict, and is not copied.
     pub(super) disputes_late_writes: bool,
@@ -288,7 +288,9 @@ impl KeySync<'_> {
         position: ImportPosition,
     ) -> Result<bool> {
         let source = self.source;
-        // A pass takes the copy of an old version as proof that the source is the same.
+        // The check for a wiped source takes an imported old version as proof that the source is
+        // still the same bucket. So a client's request, which is not throttled, must check the
+        // source's identity before it imports such a version.
         let is_proof = !source.is_throttled && source.is_earlier(theirs);
         if position.beneath.is_none() && (position.newest.is_some() || is_proof) {
             source.check_identity().await?;
@@ -314,7 +316,8 @@ impl KeySync<'_> {
         }
     }
 
-    /// The source's objects that a client's change here hides, although they are later and this store never saw them.
+    /// Returns a conflict for each object at the source that a client's change here hides, if the
+    /// object is later than that change and this store never saw it.
     fn hidden_writes(
         &self,
         at_source: &[Version],
@@ -363,7 +366,7 @@ impl KeySync<'_> {
         let id = &theirs.version_id;
         let changed_ms = match state.versions.first().filter(|it| !it.is_imported()) {
             Some(written) => Some(written.last_modified_ms),
-            // An override beside a copy is a change of its tags or lock.
+            // The copy still exists, so the override only changed its tags or its lock.
             None if state.versions.iter().any(|it| it.version_id == *id) => None,
             None => state.overrides.get(&id.0).copied(),
         };
@@ -417,7 +420,8 @@ impl KeySync<'_> {
             &own.version_id.0,
             state.overrides.contains_key(&own.version_id.0),
         );
-        // The mirror sends the labels of such a version, and compares them.
+        // If a client has changed the current version of a mirrored key, the mirror sends and
+        // compares its labels (tags and lock). Otherwise merge them here.
         if !(is_changed && own.is_current && state.is_detached()) {
             let ours = self.engine.labels_of(own).await?;
             let base = if is_changed {
@@ -425,8 +429,8 @@ impl KeySync<'_> {
             } else {
                 Some(&ours)
             };
-            // The retention date of such a lock may move each day, and a verification can take
-            // longer than that.
+            // With a kind of lock that this store does not know, the retention date may move each
+            // day. A verification can take longer than a day, so ignore the date.
             if description.unknown_lock.is_some() && (is_changed || !self.mode.repairs) {
                 description.lock.retention = base.unwrap_or(&ours).lock.retention;
             }
@@ -528,7 +532,8 @@ impl Source {
                 version.last_modified_ms = own.last_modified_ms;
             }
         }
-        // Without the delete marker above it, an old version would become current here.
+        // The current version is a delete marker that was not found. Keep only versions that are
+        // already imported, because a newly imported old version would become current here.
         if versions.iter().all(|it| !it.is_current) {
             versions.retain(|it| imported.contains_key(&it.version_id.0));
         }

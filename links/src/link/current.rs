@@ -1,11 +1,13 @@
 //! The only replication code that replaces or deletes a destination's current object.
 //!
 //! "Here" is this store, and "there" is the destination of the replication. A *receipt* records the
-//! id, ETag, tags and lock with which a version arrived there. The receipt `SEEN` is that of the
-//! destination's current object as this store last saw or wrote it. Only such an object is
-//! replaced, or one that an operator has chosen to discard. Anything else is reported as a
-//! [`Dispute`]. Writes are conditional where the destination supports that, because an upload can
-//! take hours.
+//! id, ETag, tags and lock with which a version arrived there. The special receipt `SEEN` describes
+//! the destination's current object as this store last saw or wrote it.
+//!
+//! An object there is replaced only if it matches a receipt, or if an operator has chosen to
+//! discard it. Anything else is a conflict for the operator, whose cause is a [`Dispute`]. Writes
+//! are conditional where the destination supports that, because the object may change during an
+//! upload of several hours.
 //!
 //! A *mirror* is the replication of an imported bucket back to its source.
 
@@ -22,7 +24,7 @@ use super::observe::{Lookup, Observed};
 use super::visit::{Reconciler, Visit, Write};
 use crate::remote::{Result, TransferError};
 
-/// Why the current objects stay different until an operator chooses one.
+/// The cause of a conflict. The current objects stay different until an operator chooses one.
 #[derive(Clone, Copy)]
 pub(super) enum Dispute {
     WrittenThere,
@@ -54,8 +56,9 @@ impl<'a> Reconciler<'a> {
     pub(super) fn matching_receipt(&self, there: &Observed) -> Option<Receipt> {
         let seen = self.receipts.get(&Receipt::SEEN);
         let mut candidates = Vec::from_iter(seen.cloned());
-        // Without an id, an earlier receipt would also match a later write of the same bytes.
-        // Releases before 0.13 stored no `SEEN`.
+        // The receipts of single versions count only if the object has a version id. Without an id,
+        // an old receipt would also match someone else's later write of the same bytes. Releases
+        // before 0.13 stored no `SEEN`, so in its absence the newest version's receipt counts too.
         if there.receipt.id.is_some() || seen.is_none() {
             let count = if there.receipt.id.is_some() {
                 usize::MAX
@@ -155,7 +158,8 @@ impl<'a> Reconciler<'a> {
             Some(dispute) if self.is_newest(version) => {
                 self.dispute(dispute, Some(version), &there).await.map(drop)
             }
-            // No rule sends the current version, so `check_extra_key` decides.
+            // This version is not the key's current one, which no replication rule selects.
+            // `check_extra_key` handles such keys.
             Some(_) => Ok(()),
         }
     }
@@ -243,8 +247,8 @@ impl<'a> Reconciler<'a> {
             (None, None) => Receipt::default(),
             _ => self.visit.write_over(object, class, there).await?,
         };
-        // At a Holdfast destination this write is an extra copy, and the version keeps the receipt
-        // of its replica.
+        // At a Holdfast destination, the version already has a replica with its own id. This write
+        // only added a copy on top, so the version keeps the replica's receipt.
         if self.visit.to.origin.is_some() {
             return Ok(());
         }

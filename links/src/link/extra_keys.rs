@@ -60,18 +60,20 @@ impl OpenRoute {
 }
 
 impl Reconciler<'_> {
-    /// Whether no rule sends the key's current state. A replica is left to the rules of its origin.
+    /// Returns whether no replication rule selects the key's current version, or the key has none.
+    /// Returns false for a replica from another store, because that store's rules apply to it.
     pub(super) fn sends_no_current(&self) -> bool {
         self.versions
             .last()
             .is_none_or(|it| it.replica_origin().is_none() && self.rule_for(it).is_none())
     }
 
-    /// Reports a write at the destination to a key whose current state no rule sends.
+    /// Reports an object that someone else wrote at the destination, for a key whose current
+    /// version no rule selects.
     pub(super) async fn check_extra_key(&mut self) -> Result<()> {
         let (visit, there) = (self.visit, self.observe_current().await?);
-        // Ignore a Holdfast's `REPLICA`, whose original was deleted here, and its `PENDING` write,
-        // which is on its way here.
+        // Ignore two kinds of objects at a Holdfast: a `REPLICA`, whose original was deleted here,
+        // and a `PENDING` write, which that store is about to replicate to this one.
         let Some(object) = there.object.as_ref().filter(|it| {
             self.matching_receipt(it).is_none()
                 && !matches!(&*it.replication_status, "REPLICA" | "PENDING")

@@ -60,8 +60,8 @@ impl Reconciler<'_> {
         changes.push((Receipt::SEEN, receipt.clone()));
         changes.extend(new.map(|it| (it.uid, Some(receipt.unwrap_or_default()))));
         self.save(changes).await?;
-        // This run does not know the new version, and would remove its receipt as that of a deleted
-        // one.
+        // `self.versions` was read before the write and lacks the new version. Drop its receipt
+        // from memory, or the clean-up would take it for that of a deleted version and remove it.
         self.receipts
             .retain(|uid, _| new.is_none_or(|it| it.uid != *uid));
         Ok(())

@@ -46,8 +46,9 @@ impl<'a> Reconciler<'a> {
         self.update_all(&wanted).await
     }
 
-    /// Saves the last receipt as `SEEN`, so that it outlives its version. Releases before 0.13
-    /// stored no `SEEN`.
+    /// Handles a key whose versions were all deleted or deselected. If it has no `SEEN`, as after
+    /// releases before 0.13, the receipt that matches the destination's object is saved as `SEEN`.
+    /// The receipts of deleted versions are about to be removed.
     async fn keep_seen_receipt(&mut self) -> Result<()> {
         if !self.receipts.contains_key(&Receipt::SEEN)
             && !self.receipts_of_deleted().is_empty()
@@ -79,7 +80,8 @@ impl<'a> Reconciler<'a> {
                 }
             }
         }
-        // If all its objects are gone, the key's whole history can be sent in order.
+        // If the destination has lost all objects of the key, remove the receipts of its delete
+        // markers too. The key's whole history is then sent again, in order.
         let forgotten = if has_object || lost.is_empty() {
             &lost[..]
         } else {
@@ -111,8 +113,8 @@ impl<'a> Reconciler<'a> {
             if self.visit.is_same(version, object).await? {
                 return self.adopt_current(version, object, None).await;
             }
-            // An object that was written after this version can't be an outdated copy of an earlier
-            // one.
+            // The object there was written after this version, and differs from it. So it is
+            // someone else's write, and not an outdated copy of an earlier version.
             if object.modified_ms() > version.last_modified_ms {
                 return Ok(());
             }
@@ -123,7 +125,9 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Recognises a copy of the object that `next` replaced here, which a tool, an earlier rule or another site has sent.
+    /// Checks whether the destination's object is a copy of the version before `next`, sent by a
+    /// tool, an earlier rule or another site. If so, records it as `SEEN`, so that `next` may
+    /// replace it.
     async fn adopt_predecessor(&mut self, next: &Version, there: &Observed) -> Result<()> {
         let older = self.versions.iter().take_while(|it| it.uid != next.uid);
         let previous = older.filter(|it| !it.is_delete_marker).last();
@@ -137,8 +141,9 @@ impl<'a> Reconciler<'a> {
         Ok(())
     }
 
-    /// Recognises an upload whose response was lost. It was the upload of `next`, unless that
-    /// version has been replaced here since.
+    /// Recognises the destination's object as the result of an upload whose response was lost, and
+    /// records it as `SEEN`. `next`, the next version to send, also gets a receipt if that upload
+    /// was its own.
     pub(super) async fn adopt_in_flight(
         &mut self,
         next: Option<&'a Version>,
@@ -160,7 +165,9 @@ impl<'a> Reconciler<'a> {
         self.save(changes).await
     }
 
-    /// Matches versions with the destination's in their order: by id if they were imported from it, or as later copies.
+    /// Lists the destination's versions and adopts those that match `unsent`, in order. A match
+    /// must have the same version id, as after an import from that store, or be dated no earlier
+    /// than the local version.
     async fn adopt_listed(&mut self, unsent: &[&'a Version]) -> Result<()> {
         let mut listed = self.visit.listed(true).await?;
         let claimed: HashSet<_> = self
@@ -227,8 +234,9 @@ impl<'a> Reconciler<'a> {
         .await
     }
 
-    /// Reports the older versions that the destination lacks although it has a newer one, if it
-    /// keeps versions.
+    /// Handles the `overtaken` versions: those that were never sent although a newer one was.
+    /// Sending them now would hide the newer one, so they only get a receipt. They are reported if
+    /// the destination keeps versions.
     async fn skip_missing(&mut self, overtaken: &[&Version]) -> Result<()> {
         let keeps_versions = self.receipts.values().any(|it| it.id.is_some());
         let mut changes = Vec::new();

@@ -2,8 +2,8 @@
 //! long pause of its process. The *lease* is the time-limited right of one process to run the
 //! replication.
 //!
-//! A destination can't check the lease, and a late write would put an old version on top of the
-//! other worker's.
+//! A destination can't check the lease. A delayed write of this worker could put an old version on
+//! top of a newer one that the other worker has sent.
 
 use futures::StreamExt;
 use holdfast_macros::boxed;

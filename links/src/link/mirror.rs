@@ -1,10 +1,21 @@
-//! The *mirror*: makes a key's current object at the source of an import the same as here, so that
-//! clients can go back to the source.
+//! Sends local changes of an imported bucket back to its source, so that clients could return to
+//! the source. This kind of replication is called a *mirror*.
 //!
-//! Clients may still write to the source until the *switch*, so its object is replaced only if this
-//! store has seen it. A *receipt* is the record of that: `SEEN` for the source's current object as
-//! last seen or written, `READ` for one that a client has read through this store, and one for each
-//! version that was sent. In the code, "there" is the source.
+//! An import copies a bucket from another S3 service (the *source*, "there" in the code) while
+//! clients already use the bucket in this store ("here"). For each changed key, the mirror makes
+//! the source's current object the same as the one here. A `Visit` is the work on one key, and its
+//! `Reconciler` holds the key's local versions and receipts.
+//!
+//! Other clients may still write directly to the source, and the mirror must not destroy their
+//! writes. So it replaces an object only if this store knows of that object, or the local change is
+//! known to be later. Any other difference is a conflict (a `Dispute`), which the operator
+//! resolves.
+//!
+//! What this store knows about the source is stored in *receipts*, each with an object's id, ETag,
+//! tags and lock. Every version that was sent has one. A key can also have three special ones:
+//! `SEEN` describes the source's current object as last seen or written, `READ` an object that a
+//! client has read from the source through this store, and `IN_FLIGHT` an upload whose response may
+//! have been lost.
 
 use futures::FutureExt;
 use holdfast_metadata::MetadataError;
@@ -20,8 +31,9 @@ use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
 
 impl Visit<'_> {
-    /// Ends the import of the key if a client has changed it. Returns false if the source is still
-    /// authoritative for it.
+    /// Decides whether the mirror or the import is responsible for the key. If a client has changed
+    /// the key here, this detaches it from the import, which then ignores it, and returns true.
+    /// Returns false if the key is unchanged, so that the import still copies it from the source.
     pub(super) async fn take_over_from_import(&self) -> Result<bool> {
         let bucket = &self.bucket.bucket;
         if !bucket.mode.is_importing() {
@@ -51,6 +63,8 @@ impl Visit<'_> {
 }
 
 impl<'a> Reconciler<'a> {
+    /// Sends the key's current state to the source or reports a conflict, and then updates the tags
+    /// and the lock there.
     pub(super) async fn mirror(&mut self) -> Result<()> {
         let current = self.versions.last();
         let is_untouched =
@@ -74,8 +88,10 @@ impl<'a> Reconciler<'a> {
         self.update_all(current.as_slice()).await
     }
 
-    /// Returns a conflict if the local state, which the mirror has not sent, may be older than the
-    /// source's.
+    /// Returns the conflict, if any, that forbids sending a current version which has not been sent
+    /// yet. Such a version may be older than the source's state in three cases: it was imported and
+    /// the source has deleted it since, it was restored here after the loss of a region, or the
+    /// source has another object although no client has changed the key here (`is_untouched`).
     fn obstacle(
         &self,
         current: Option<&Version>,
@@ -95,7 +111,8 @@ impl<'a> Reconciler<'a> {
                 .receipts
                 .get(&current.uid)
                 .is_some_and(|it| it.is_skipped),
-            // The restored object may have been renamed, or have expired.
+            // A restore gives its version a receipt with `is_skipped`. That version may since have
+            // been renamed or have expired, so check all receipts of the key.
             None => self.receipts.values().any(|it| it.is_skipped),
         };
         is_restored
@@ -103,10 +120,13 @@ impl<'a> Reconciler<'a> {
             .or(is_untouched.then_some(Dispute::WrittenThere))
     }
 
-    /// Stores a receipt for the source's object if it equals the current one, or if clients could see it here.
+    /// Checks whether the source's object `there` may be replaced, and if so stores it as the
+    /// receipt `SEEN`. It may be replaced if it equals the current version here, if clients could
+    /// see it through this store, or if a client's change here is later.
     async fn recognise(&mut self, current: Option<&'a Version>, there: &Observed) -> Result<()> {
         let mut base = self.matching_receipt(there);
-        // An import of only current objects does not know their ids.
+        // An import without versioning stores `SEEN` without the source's version id. If the ETag
+        // matches and the object is no newer than the receipt, add the id now.
         if base.is_none() && self.visit.bucket.bucket.versioning == Versioning::Unversioned {
             let seen = self
                 .receipts
@@ -132,11 +152,14 @@ impl<'a> Reconciler<'a> {
         Ok(())
     }
 
-    /// Whether a client's write or delete here came after the object, which is from before the switch.
+    /// Returns whether a client's write or delete here is known to be later than the source's
+    /// object. The object must also date from before the *switch*, the moment at which the operator
+    /// declared that clients had stopped writing to the source.
     async fn is_superseded(&self, there: &Observed) -> Result<bool> {
         let is_about_source =
             |uid: &Uuid| [Receipt::SEEN, Receipt::READ, Receipt::IN_FLIGHT].contains(uid);
-        // An object there is later than every version that the mirror has sent.
+        // Once the mirror has sent a version, an unknown object at the source must have been
+        // written on top of that version. It is then a conflict, whatever its date.
         let has_sent = self.receipts.keys().any(|uid| {
             let is_copy = self
                 .versions
@@ -162,14 +185,18 @@ impl<'a> Reconciler<'a> {
         self.visit.is_from_before(there, until_ms).await
     }
 
-    /// Whether a client has read the object here, or the import has shown it from its start.
+    /// Returns whether clients of this store could have seen the source's object before they
+    /// changed the key. That is so if a client has read it. It is also so if the key has no
+    /// receipts and the object is older than the import, because this store has served it from the
+    /// import's start.
     async fn was_visible(&self, there: &Observed) -> Result<bool> {
         if self
             .receipts
             .get(&Receipt::READ)
             .is_some_and(|it| it.etag == there.receipt.etag)
         {
-            // An imported version is not a client's reaction to that read, and may be older.
+            // A client's write or delete may replace what the client has read. An imported version
+            // may not: no client wrote it, and it may be older than the object that was read.
             return Ok(self.versions.last().is_none_or(|it| !it.is_imported()));
         }
         if self.receipts.keys().any(|uid| *uid != Receipt::IN_FLIGHT) {
@@ -188,7 +215,10 @@ impl OpenRoute {
         imports.await?.pop().ok_or(TransferError::Changed)
     }
 
-    /// When the import began, by the source's clock. `None` if the source may be another bucket by now.
+    /// Returns the time at which the import began, by the source's clock. The source's objects up
+    /// to that date were visible ("shown") to clients of this store from the start. Returns `None`
+    /// if the source's bucket has a new creation date: it may have been deleted and recreated, and
+    /// its objects may then never have been visible here.
     async fn shown_until_ms(&self) -> Result<Option<u64>> {
         let read = self
             .shown_until_ms
@@ -198,7 +228,8 @@ impl OpenRoute {
 
     async fn read_shown_until_ms(&self) -> Result<Option<u64>> {
         let mut import = self.import().await?;
-        // A finished import no longer names its link.
+        // A finished import no longer stores the link (the address and key) of its source. The
+        // mirror has the same link.
         import.link.clone_from(&self.route.plan.destination.link);
         let is_same_bucket = !self
             .engine

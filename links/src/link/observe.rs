@@ -36,7 +36,8 @@ pub(super) struct Lookup {
 }
 
 impl Observed {
-    /// Whether the receipt is for this very write, whatever its tags and lock are by now.
+    /// Returns whether the receipt describes the same write as this object, even if the tags or the
+    /// lock have changed since.
     pub(super) fn has_receipt(&self, other: &Receipt) -> bool {
         let own = &self.receipt;
         let is_rewritten = other.modified_seconds.is_some()
@@ -48,7 +49,8 @@ impl Observed {
             && (own.id.is_some() || !is_rewritten)
     }
 
-    /// A receipt for this object. It claims only the tags and lock of `known`, so others count as changed there.
+    /// Returns a receipt with this object's identity, and with the tags and lock of `known`. If the
+    /// object has other tags or another lock, they will count as changed at the destination.
     pub(super) fn adopted(&self, known: Option<&Receipt>) -> Receipt {
         let Receipt {
             id,
@@ -280,7 +282,8 @@ impl Visit<'_> {
         let (bucket, prefix) = (&self.bucket.bucket, &format!("{}/", self.key));
         let below = ListRequest {
             bucket: &self.to.route.plan.destination.bucket,
-            // The import also needs the versions of deleted keys.
+            // During an import, old versions and delete markers below the prefix count too, because
+            // the import must still be able to list them.
             versions: bucket.mode.is_importing() && bucket.versioning != Versioning::Unversioned,
             prefix,
             delimiter: None,

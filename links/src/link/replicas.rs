@@ -51,6 +51,8 @@ impl<'a> Reconciler<'a> {
         }
     }
 
+    /// Removes the receipts of the versions that the destination no longer has, so that they are
+    /// sent again.
     async fn forget_lost_replicas(&mut self, wanted: &[&Version]) -> Result<()> {
         let mut lost = Vec::new();
         let mut is_older_there = false;
@@ -59,8 +61,9 @@ impl<'a> Reconciler<'a> {
                 continue;
             }
             is_older_there = match version.is_delete_marker {
-                // Delete markers are sent again, except the current one: a client there may have
-                // removed it to get its object back.
+                // Remove the receipt of a delete marker, so that it is sent again. The exception is
+                // the current marker above a version that the destination has: a client there may
+                // have removed that marker to get its object back.
                 true => {
                     is_older_there && self.is_newest(version) && !self.visit.queued.sends_replicas
                 }
@@ -76,14 +79,15 @@ impl<'a> Reconciler<'a> {
     async fn send_replica(&mut self, version: &'a Version) -> Result<()> {
         self.visit.check_sendable(version, false).await?;
         let id = replica_id(version);
-        // An earlier attempt may have arrived without the tags or lock, and recording them as in
-        // flight would hide that.
+        // An earlier attempt may have arrived without the current tags or lock. Check for it first,
+        // because the `IN_FLIGHT` receipt written below would claim that they were sent.
         let has_tags_or_lock = !Receipt::default().is_up_to_date(version);
         let checks_first = has_tags_or_lock
             || version.size >= HEAD_FIRST_MIN_BYTES
             || self.report.sends_replicas
             || self.receipts.contains_key(&Receipt::IN_FLIGHT);
-        // An imported version may be going back to its source.
+        // An imported version may be going back to the store that it came from, which has it under
+        // its original id.
         if checks_first && self.adopt_replica(version, &id).await?
             || version.is_imported() && self.adopt_replica(version, &version.version_id.0).await?
         {
@@ -104,7 +108,9 @@ impl<'a> Reconciler<'a> {
             },
             Err(TransferError::Remote(error)) if error.status() == Some(412) => {
                 if !version.is_delete_marker {
-                    // A replica's origin can have it under the id `null` or an imported id.
+                    // The 412 says that the destination has this version. If the version came from
+                    // there as a replica, it may have the id `null` or an imported id there, and
+                    // not be found.
                     let is_there = self.adopt_replica(version, &id).await?
                         || version.replica_origin().is_some();
                     return if is_there { Ok(()) } else { Err(error.into()) };
@@ -169,7 +175,8 @@ impl<'a> Reconciler<'a> {
             Some(object) if version.is_delete_marker && self.matching_receipt(object).is_some() => {
                 Dispute::MarkerRemovedThere
             }
-            // If the other site replicates it here, its arrival clears the record.
+            // If the other site replicates its write to this store, the conflict ends when that
+            // write arrives.
             Some(_) => Dispute::WrittenThere,
         };
         self.dispute(dispute, Some(version), &there).await.map(drop)

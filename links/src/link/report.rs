@@ -1,9 +1,10 @@
 //! Collects the differences that replication finds between one key here and at the destination
 //! ("there"), and looks up the operator's choice of a side.
 //!
-//! A key has one stored record. Its *fingerprint* has a word `THERE:HERE` for each finding, with a
-//! digest of each side's state. A choice stays valid while the state that it discards is unchanged,
-//! so it also works for a key that is written often.
+//! A key has one stored record. The record's *fingerprint* identifies the states to which a choice
+//! applies. It has one word `THERE:HERE` for each finding, made of a digest of each side's state. A
+//! choice stays valid as long as the side that it discards is unchanged. So it also works if the
+//! side that it keeps is written often.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -66,10 +67,12 @@ impl Report {
             .insert((kind, reason, digests(there, here).join(":")));
     }
 
-    /// Adds a left-out version that may expire once the report is accepted. The reason then warns of that.
+    /// Adds a version that could not be sent. Once the operator accepts that, lifecycle rules may
+    /// expire the version although it has no replica, and the record's reason warns of this.
     pub(super) fn add_expiring(&mut self, reason: String, uid: Uuid) {
         self.expiring.insert(uid);
-        // Older releases wrote "left out" and kept the version, so a choice from then must not count.
+        // Older releases used the text "left out", and did not let such a version expire. The new
+        // text changes the fingerprint, so that an acceptance from then does not count.
         let there = "left out, may expire";
         self.add(DifferenceKind::LeftOut, reason, there, &uid.to_string());
     }

@@ -40,16 +40,18 @@ pub(super) struct OpenRoute {
     pub(super) name: BucketName,
     pub(super) remote: Arc<Remote>,
     pub(super) client: Client,
-    /// The name of the source bucket in replicas, if the destination is a versioned bucket of a Holdfast.
+    /// Set if the destination is a versioned bucket of another Holdfast, which accepts replicas
+    /// with their version ids. The value identifies this bucket as the origin of those replicas.
     pub(super) origin: Option<String>,
     /// Whether the destination is known not to read keys as paths.
     pub(super) has_literal_keys: bool,
     /// Whether the destination is a Holdfast, with or without versioning.
     pub(super) is_holdfast: bool,
-    /// Whether the destination has refused a condition that was true: on a delete, and on an upload.
+    /// Whether the destination does not support conditional requests: index 0 for deletes, index 1
+    /// for uploads. Set when it refuses a condition that was true.
     pub(super) lacks_conditions: [AtomicBool; 2],
-    /// For a mirror: when the import began. Clients here could see the source's objects up to this
-    /// date, so they may be replaced.
+    /// For a mirror: when the import began, by the source's clock. Clients here could see the
+    /// source's objects up to this date, so the mirror may replace those objects.
     pub(super) shown_until_ms: OnceCell<Option<u64>>,
     has_default_kms: OnceCell<bool>,
     is_minio: OnceCell<bool>,
@@ -116,7 +118,8 @@ impl ErrorStatus<'_> {
         Ok(())
     }
 
-    /// Keeps the status equal to `obstacle` until `work` ends.
+    /// Runs `work`. Meanwhile it regularly stores the result of `obstacle`, the reason for a lack
+    /// of progress, as the route's error.
     async fn during<T>(
         &mut self,
         work: BoxFuture<'_, T>,
@@ -187,8 +190,9 @@ impl OpenRoute {
         Ok(open)
     }
 
-    /// Fails while restored metadata awaits reconciliation. It can have rules and mirrors that were
-    /// removed since, and objects whose bytes are gone.
+    /// Fails if the metadata was restored from a backup and the operator has not reconciled it yet.
+    /// Restored metadata can have rules and mirrors that were removed since, and objects whose
+    /// bytes are gone.
     async fn check_not_restored(&self) -> Result<()> {
         if self.origin.is_some() || self.engine.metadata.reconcile_pending().await?.is_none() {
             return Ok(());

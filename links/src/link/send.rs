@@ -386,7 +386,8 @@ pub(super) async fn complete(request: Request, parts: &[Receipt]) -> Result<Rece
     })
 }
 
-/// A completion that fails after its 200 may also end without a document.
+/// Returns whether to repeat a failed CompleteMultipartUpload. An invalid response counts, because
+/// a completion that fails after its status 200 may end without an error document.
 fn is_worth_repeating(error: &TransferError) -> bool {
     error.is_transient() || matches!(error, TransferError::Remote(Error::Invalid(_)))
 }

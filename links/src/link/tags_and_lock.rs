@@ -60,7 +60,8 @@ impl Reconciler<'_> {
             let Some(sent) = self.receipt_for(version).cloned() else {
                 continue;
             };
-            // Without version ids, only the newest version can be addressed.
+            // Without version ids, only the newest version can be addressed at the destination. So
+            // just mark the receipt of an older one as up to date.
             if is_replaced && sent.id.is_none() {
                 self.save(vec![(
                     version.uid,
@@ -157,7 +158,9 @@ impl Reconciler<'_> {
         self.save_update(version, &there, ours).await
     }
 
-    /// Whether the state here may be the older one, even if the destination has the state in the receipt.
+    /// Returns whether the tags and lock here may be older than the destination's, even if the
+    /// destination matches the receipt. That is so if the version's origin has not sent its change
+    /// yet, or if this store's metadata was restored from a backup.
     async fn may_be_outdated(&self, version: &Version, there: &Observed) -> Result<bool> {
         let is_unsent_there = version.replica_origin().is_some()
             && matches!(&*there.replication_status, "PENDING" | "FAILED");
@@ -188,7 +191,8 @@ impl Reconciler<'_> {
         let is_own = there == state(sent) || Some(&there) == attempted.as_ref();
         let is_free = match field {
             Field::Tags => there == unset && self.visit.queued.sends_replicas,
-            // A client can turn a hold off, but not remove it.
+            // `is_free` means that no client has set the field there. A client can turn a hold off
+            // but can't remove it, so an absent hold was never set.
             Field::LegalHold => theirs.lock.legal_hold.is_none(),
             // The destination may have applied its default retention.
             Field::Retention => state(sent) == unset && !self.visit.to.route.plan.is_mirror(),

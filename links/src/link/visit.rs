@@ -125,8 +125,8 @@ impl<'a> Reconciler<'a> {
             .collect()
     }
 
-    /// Returns the reason if a Deny for the author of the replication rules keeps the key from
-    /// being sent.
+    /// Returns the reason if the key must not be sent, because a policy denies that to the user who
+    /// wrote the replication rules.
     async fn denial(&self) -> Result<Option<String>> {
         let (visit, versions) = (self.visit, self.versions.iter());
         let copy = PendingCopy {
@@ -164,8 +164,8 @@ impl<'a> Reconciler<'a> {
             .collect()
     }
 
-    /// Gives a receipt to each version that is accepted as left out, because lifecycle keeps a
-    /// version until it has one.
+    /// Gives a receipt to each left-out version that the operator has accepted. Lifecycle rules
+    /// don't expire a version until it has a receipt.
     async fn skip_accepted(&mut self) -> Result<()> {
         let changes = self
             .report
@@ -246,7 +246,8 @@ impl<'a> Reconciler<'a> {
 
     pub(super) fn leave_out(&mut self, version: &Version, reason: &str) {
         let reason = of_version(version, reason);
-        // Lifecycle does not wait for a mirror, whose skipped receipts have another meaning.
+        // Lifecycle rules don't wait for a mirror, so its versions need no receipt to expire. For a
+        // mirror, a skipped receipt marks a restored version instead.
         if self.visit.to.route.plan.is_mirror() {
             let uid = version.uid.to_string();
             self.report

@@ -42,7 +42,8 @@ impl Description {
     pub(crate) async fn read(headers: &HeaderMap, get: Request) -> Result<Self> {
         let text = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
         let (mut known, unknown_lock) = (in_utf8(headers), unknown_lock(headers));
-        // An event hold need not have an end yet.
+        // An event hold (a retention that starts with a later event) may have a mode and no date
+        // yet. Drop the mode, which is invalid without a date.
         if unknown_lock.is_some() && !known.contains_key(header::OBJECT_LOCK_RETAIN_UNTIL_DATE) {
             known.remove(header::OBJECT_LOCK_MODE);
         }

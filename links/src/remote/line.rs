@@ -1,9 +1,11 @@
 //! Admission control for large transfers to and from another store, and detection of stalls.
 //!
 //! Sixteen transfers on a slow network path all finish late, and one interruption loses them all.
-//! So the number of concurrent transfers is the measured throughput divided by a share for each. If
-//! a single connection is the bottleneck, as with a long round trip, the share is half of one
-//! connection's rate. The number then doubles until the path is saturated.
+//! So the number of concurrent transfers is limited to the measured throughput divided by a
+//! *share*, the throughput that each transfer should get.
+//!
+//! A single connection may be the bottleneck, as with a long round trip. The share is then half of
+//! one connection's rate, so the number of transfers doubles until the path is saturated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,8 +39,9 @@ pub(crate) struct TransferLimiter {
 struct State {
     active: u64,
     limit: u64,
-    /// Number of active transfers that have stalled and don't count against the limit. They belong
-    /// to an earlier generation.
+    /// Number of active transfers that have stalled and no longer count against the limit, so that
+    /// new ones can start. `generation` is incremented when they are written off, which tells them
+    /// from the new ones.
     overtaken: u64,
     generation: u64,
     /// The throughput that each transfer should get, in bytes per second.
@@ -130,8 +133,9 @@ impl State {
             (self.window_began, self.window_bytes) = (Instant::now(), 0);
             self.moved_at = Instant::now();
         }
-        // Only one generation may be overtaken at a time, because a slow path also looks stalled
-        // while its buffers drain.
+        // If nothing has moved for a while, let new transfers start beside the stalled ones. Allow
+        // only one such group at a time, because a slow path also looks stalled while its buffers
+        // drain.
         let is_silent = self.moved_at.elapsed() >= OVERTAKE_AFTER;
         if is_silent && self.is_full() && self.overtaken == 0 {
             self.overtaken = self.active;
@@ -153,8 +157,8 @@ impl State {
             self.limit = self.limit.max(rate / SHARE_BYTES_PER_SECOND);
             return;
         }
-        // Only a measurement with few connections shows how fast one can be. More connections give
-        // a lower bound.
+        // Only a measurement with few connections shows how fast a single one can be. With more
+        // connections the rate of each is only a lower bound, so the share must not shrink.
         let min_share = if self.active <= MIN_TRANSFERS {
             SHARE_BYTES_PER_SECOND / 8
         } else {

@@ -67,7 +67,8 @@ impl MinioVolume {
         Ok(tokio::task::spawn_blocking(move || call(&volume)).await?)
     }
 
-    /// Returns MinIO's activity, cached for up to half a second.
+    /// Returns the signs of when MinIO last ran on the volume. They are cached for up to half a
+    /// second.
     pub(crate) async fn recent_activity(&self) -> Result<Activity> {
         let (read_at, activity) = self.activity.lock().clone();
         match read_at.elapsed() < ACTIVITY_TTL {

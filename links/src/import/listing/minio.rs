@@ -1,9 +1,11 @@
 //! Repairs the listing pages that MinIO cuts short, when it is the source of an import.
 //!
-//! MinIO answers a listing from its cache, or by a walk in which each drive stops after a page of
-//! entries. A walk that continues inside `images/` begins at the name `images`, so it counts all of
-//! `images-old/` although that sorts before the marker. The page then lacks keys, and may claim to
-//! be the last. A marker with [`NEW_CACHE`] avoids the walk, but makes MinIO list the rest of the
+//! MinIO answers a listing from its cache, or by a directory walk in which each drive stops after a
+//! page of entries. A walk that continues inside `images/` begins at the name `images`. So all
+//! entries of `images-old/` count towards the page's limit, although they sort before the marker
+//! and are not returned. The page then lacks keys, and may claim to be the last.
+//!
+//! A marker that ends with [`NEW_CACHE`] avoids the walk. It makes MinIO list the rest of the
 //! prefix in the background, so it is the last resort.
 
 use base64::Engine;
@@ -16,7 +18,8 @@ use crate::remote::Result;
 /// MinIO appends the state of its cache to the key in a marker, and encodes both to get a continuation token.
 const CACHE_STATE: &str = "[minio_cache:";
 const NEW_CACHE: &str = "[minio_cache:v2,return:]";
-/// A drive reads four entries more than the page needs, and one of those can be the marker.
+/// The number of wrongly counted entries that a page tolerates. A MinIO drive reads four entries
+/// more than the page needs, and one of those can be the marker.
 const HARMLESS_ENTRIES: usize = 2;
 
 /// The key after which a page begins, and MinIO's cache state.
@@ -65,7 +68,8 @@ impl Source {
             key: format!("{key}{suffix}"),
             token: from.token.clone().filter(|_| list.versions),
         };
-        // Clients' listings have no cache, and would need a new one for each page.
+        // A listing for a client carries no cache state, so each of its pages would start a new
+        // cache. Try first to fill the page by listing only the affected folder.
         if cache.is_none() && list.delimiter.is_none() {
             let inside = ListRequest {
                 prefix: folder,

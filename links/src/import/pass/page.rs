@@ -25,7 +25,8 @@ pub(crate) struct Page {
     /// The recorded differences of those keys.
     pub(crate) records: BTreeMap<String, DifferenceRecord>,
     pub(crate) next: Option<PassCursor>,
-    /// Whether the next page repeats these listed keys, to cover more deleted ones.
+    /// Whether this range has more keys that the source no longer lists than fit on one page. The
+    /// next page then repeats the listed keys, and continues with the unlisted ones.
     pub(crate) is_listed_again: bool,
 }
 

@@ -1,9 +1,12 @@
-//! Tracks the progress of an import's *pass* (one walk over the source bucket) within the keys that
-//! are in flight, and estimates its remaining time.
+//! Measures the progress of an import, and estimates the time until its current *pass* ends. A pass
+//! is one walk over the source bucket, which copies or compares each key.
 //!
-//! A pass counts keys in order, so its totals do not move during a large object. Its speed also
-//! changes, because a second pass skips the keys that are already copied. So bytes count as they
-//! are received, and the estimate uses the recent speed.
+//! A pass works on many keys at once, but adds them to its totals in listing order. While a large
+//! object is being copied, the totals would therefore stand still. [`KeysAhead`] prevents that: it
+//! counts the bytes that have been received for keys that are not in the totals yet.
+//!
+//! The speed of a pass varies, because a repeated pass quickly skips the keys that are already
+//! copied. So [`Forecast`] estimates the remaining time from the recent speed only.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,28 +15,33 @@ use std::time::Duration;
 
 use holdfast_runtime::time_left;
 
-/// The fixed cost of an object, expressed as bytes that take the same time.
+/// The overhead of copying one version, whatever its size. It is expressed as the number of bytes
+/// that could be transferred in the same time.
 const BYTES_PER_VERSION: u64 = 100_000;
 /// The period over which the speed is measured.
 const WINDOW_MS: u64 = 60_000;
 
-/// The keys that a pass has begun and not counted yet, in order: the size of each, and the bytes received.
+/// The keys that a pass has started and not yet added to its totals, in listing order. Each entry
+/// is the key's size in bytes, and a counter of the bytes received for it so far.
 #[derive(Default)]
 pub(crate) struct KeysAhead(VecDeque<(u64, Arc<AtomicU64>)>);
 
 impl KeysAhead {
-    /// Returns the counter for the key's received bytes.
+    /// Appends a key whose versions have `bytes` in total. Returns the counter to which the
+    /// download adds the bytes that it receives.
     pub(crate) fn push(&mut self, bytes: u64) -> Arc<AtomicU64> {
         let received = Arc::default();
         self.0.push_back((bytes, Arc::clone(&received)));
         received
     }
 
+    /// Removes the first key, when the pass adds it to the totals.
     pub(crate) fn pop(&mut self) {
         self.0.pop_front();
     }
 
-    /// Repeated transfers do not count beyond a key's size.
+    /// Returns the bytes received for all these keys. A key counts with at most its size, even if
+    /// its download was repeated.
     pub(super) fn received_bytes(&self) -> u64 {
         let of_key = |(bytes, received): &(u64, Arc<AtomicU64>)| {
             received.load(Ordering::Relaxed).min(*bytes)
@@ -42,24 +50,29 @@ impl KeysAhead {
     }
 }
 
-/// Returns the cost of `versions` versions with `bytes` in total, in the unit of [`Forecast`].
+/// Returns the amount of work for `versions` versions with `bytes` in total: their bytes, plus the
+/// overhead of each version. [`Forecast`] measures work in this unit.
 pub(super) const fn cost(versions: u64, bytes: u64) -> u64 {
     bytes.saturating_add(versions.saturating_mul(BYTES_PER_VERSION))
 }
 
-/// Recent readings of the time in milliseconds and the work done.
+/// Estimates the remaining time of a pass. It holds the samples of the last [`WINDOW_MS`], each a
+/// time in milliseconds and the work done by then.
 #[derive(Default)]
 pub(crate) struct Forecast(VecDeque<(u64, u64)>);
 
 impl Forecast {
-    /// Adds a reading. Returns the seconds left, unless there was no recent progress or the total is outdated.
+    /// Records that `done` of `total` units of work are complete at `now_ms`, and returns the
+    /// estimated seconds left. Returns `None` if there was no recent progress. Also returns `None`
+    /// if `done` has reached `total`: the pass is still running, so `total` was too low.
     pub(crate) fn update(&mut self, now_ms: u64, done: u64, total: u64) -> Option<u64> {
         self.0.retain(|(ms, _)| now_ms.abs_diff(*ms) <= WINDOW_MS);
         self.0.push_back((now_ms, done));
         let readings = self.0.iter().zip(self.0.iter().skip(1));
         let steps =
             readings.map(|(old, new)| (new.1.saturating_sub(old.1), new.0.saturating_sub(old.0)));
-        // Ignore the largest step, which may be a jump over keys that were already copied.
+        // A step is the work and the time between two samples. Ignore the step with the most work:
+        // the pass may have skipped keys that were already copied, which would overstate the speed.
         let jump = steps.clone().max()?;
         let (progress, ms) = steps.fold((0, 0), |sum, step| (sum.0 + step.0, sum.1 + step.1));
         let (progress, ms, left) = (progress - jump.0, ms - jump.1, total.saturating_sub(done));

@@ -74,7 +74,8 @@ impl Engine {
             Vec::new(),
         );
         for setting in source.imported_settings() {
-            // This record holds the stamp of the MinIO run after which the setting was last merged.
+            // A *stamp* identifies one run of MinIO. This extra record holds the stamp of the run
+            // after which the setting was last merged.
             let stamp_key = format!("after-return:{}", setting.name);
             let settled = SeenSetting {
                 there: Some(source.stamp().to_owned()),
@@ -205,7 +206,8 @@ impl SettingSync<'_> {
             )
             .await?
         {
-            // The setting here still counts as changed, so the source's next change does not replace it.
+            // Record the source's document as the base of both sides. The setting here then still
+            // differs from its base, so the source's next change does not replace it.
             Some(Choice::Here) => {
                 return Ok(Merged::Agreed(
                     self.next_base(there, there.map(str::to_owned)),
@@ -221,9 +223,10 @@ impl SettingSync<'_> {
         Ok(Merged::Differs(reason))
     }
 
-    /// Removes a bucket policy that came from MinIO's volume and is outdated there, and returns the
-    /// new base. The policy only grants rights to anonymous callers, and would expose MinIO's new
-    /// objects to them too.
+    /// Removes the bucket policy here if it was imported from MinIO's volume and has not been
+    /// changed here, and returns the new base. Called when MinIO's policy has changed and can't be
+    /// taken over. The old policy only grants rights to anonymous callers, and would expose MinIO's
+    /// new objects to them too.
     async fn remove_unchanged(&self) -> Result<Option<SeenSetting>> {
         let here = self.engine.local_setting(self.source, self.setting).await?;
         let is_unchanged = |base: &&SeenSetting| {
@@ -288,7 +291,7 @@ fn refusal(error: TransferError) -> Result<String> {
     }
 }
 
-/// Every pass finds the same tags again.
+/// Logs a warning once per process, because every pass finds the same left-out tags again.
 fn log_once(message: String) {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if LOGGED.lock().insert(message.clone()) {

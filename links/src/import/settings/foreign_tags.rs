@@ -36,7 +36,8 @@ fn filter_bucket_tags(document: String, notes: &mut Vec<String>) -> Result<Optio
     Ok((!kept.is_empty()).then(|| tagging_document(&TagSet::unchecked(kept))))
 }
 
-/// The whole rule is left out, because it would delete more objects without its tag.
+/// Leaves out each rule that filters by such a tag. Dropping only the tag would make the rule
+/// delete more objects.
 fn filter_lifecycle_rules(document: &str, notes: &mut Vec<String>) -> Result<Option<String>> {
     let mut kept = String::new();
     for piece in document.split_inclusive("</Rule>") {

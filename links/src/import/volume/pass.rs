@@ -2,11 +2,10 @@
 //! may share a disk with this store. Space is reserved before the copy. In a *release*, MinIO's
 //! files are deleted after it.
 //!
-//! A key's files are deleted only after each of its versions was read back here, or was replaced or
-//! deleted by a client, and all fragments here are intact. The key is first *detached* from the
-//! import, which then ignores it, so that its absence from the volume is never mistaken for a
-//! delete. A second round over the bucket handles the keys that lacked space or waited for a
-//! repair.
+//! A key's files are deleted only if all fragments here are intact, and each of its versions was
+//! either read back here or replaced or deleted by a client. Before that the key is *detached*: the
+//! import ignores it from then on, and so never mistakes its absence from the volume for a delete.
+//! A second round over the bucket handles the keys that lacked space or waited for a repair.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -34,11 +33,13 @@ const REPAIR_PAUSES: [u64; 4] = [2, 4, 4, 8];
 pub(crate) struct VolumePass {
     volume: MinioVolume,
     pub(crate) space: Space,
-    /// False if the bucket does not fit. Its keys are then only checked for obstacles.
+    /// False if the bucket does not fit. Its keys are then not copied, but are still checked for
+    /// anything that would prevent reading them.
     copies: bool,
-    /// When the first release was ordered, if this pass is one.
+    /// Set if this pass is a release: the time at which the bucket's first release was ordered.
     released_ms: Option<u64>,
-    /// True in the second round, until a key is still damaged after [`REPAIR_PAUSES`].
+    /// Whether the pass waits for the repair of a damaged copy. True in the second round, until one
+    /// key is still damaged after all of [`REPAIR_PAUSES`].
     awaits_repairs: AtomicBool,
 }
 
@@ -140,7 +141,8 @@ impl VolumePass {
         Ok(Some(versions).filter(|it| !it.is_empty()))
     }
 
-    /// Deletes the files of versions that were `verified` just now.
+    /// Deletes MinIO's files of a key. `verified` are its versions, which were just compared with
+    /// their copies here.
     pub(crate) async fn release(
         &self,
         sync: &KeySync<'_>,
@@ -156,7 +158,8 @@ impl VolumePass {
             problem: Some(reason),
             ..Outcome::default()
         };
-        // No comparison covers a detached key's new versions.
+        // A key that an earlier release has detached is no longer compared. So a version that MinIO
+        // wrote after that release has no copy here.
         if verified
             .iter()
             .any(|it| Some(it.modified_ms) > self.released_ms)
@@ -208,8 +211,9 @@ impl VolumePass {
 }
 
 impl Engine {
-    /// Gives a bucket the quota that it has on MinIO's volume, unless an operator has set another. It is lifted while
-    /// MinIO's objects are copied, which would count against it.
+    /// Gives a bucket the quota that it has on MinIO's volume, unless an operator has set another
+    /// one. While `is_copying`, the quota is removed, because the copied objects would count
+    /// against it.
     pub(crate) async fn follow_quota(&self, import: &Import, is_copying: bool) -> Result<()> {
         let source = self.source_of(import).await?;
         let Some(volume) = &source.remote.volume else {

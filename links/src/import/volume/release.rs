@@ -39,8 +39,9 @@ async fn takeover_state(metadata: &Metadata) -> std::result::Result<Value, Metad
         .unwrap_or_default())
 }
 
-/// Returns the stamp of MinIO's activity at the time when `holdfast server` last compared the users
-/// on the volume. It does that only at startup.
+/// Returns the *stamp* (the identifier of MinIO's last run) that the volume had when
+/// `holdfast server` last compared MinIO's users with its own. The server does that only at
+/// startup.
 ///
 /// # Errors
 /// If the metadata can't be read.
@@ -60,7 +61,8 @@ pub struct ReleaseForecast {
     pub obstacles: Vec<String>,
     /// `None` while a drive or a bucket's files are missing.
     pub space: Option<SpaceForecast>,
-    /// The objects, settings and users that this store lacks, or has in a weaker form.
+    /// The objects, settings and users that MinIO has and this store lacks, or has in a weaker
+    /// form.
     pub left_out: Vec<String>,
     /// The buckets whose keys survive the loss of fewer drives here than in MinIO.
     pub weaker: Vec<String>,

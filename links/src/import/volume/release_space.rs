@@ -2,9 +2,10 @@
 //! MinIO one by one and deletes MinIO's files of each. The two stores may share disks, and the
 //! forecast must hold in whatever order the keys are moved.
 //!
-//! The first round deletes MinIO's files of the keys that need no copy. From then on, the free
-//! space falls at most by the *growth* of the other keys (the size of the copy minus that of
-//! MinIO's files), and each of them needs space for its copy before its files are deleted.
+//! A release has two rounds. The first deletes MinIO's files of the keys that need no copy. After
+//! that, the free space falls at most by the total *growth* of the other keys. A key's growth is
+//! the size of its copy minus the size of MinIO's files for it. In addition, each key briefly needs
+//! space for its whole copy, because its files are deleted only after the copy is made.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -26,7 +27,8 @@ use crate::remote::{Result, TransferError};
 const FRAGMENT_OVERHEAD: u64 = 2304;
 /// A version's rows, and their journal.
 const VERSION_OVERHEAD: u64 = 2048;
-/// For the database's log and the drives' indexes. One percent of the copies is added.
+/// A margin for the database's log and the drives' indexes. The forecast adds one percent of the
+/// size of the copies to it.
 const MARGIN: u64 = 8 << 20;
 
 /// The raw space that a release needs.
@@ -48,7 +50,8 @@ pub(crate) struct BucketSurvey {
     pub(super) weaker_keys: u64,
     /// The greatest parity that one of those keys has in MinIO.
     pub(super) minio_parity: usize,
-    /// A key was changed here before MinIO ran again, and no pass has compared it since.
+    /// A key was changed here, MinIO was started again after that, and the import has not compared
+    /// the key since.
     pub(super) has_unchecked_change: bool,
 }
 
@@ -192,7 +195,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Records the bucket's share of a release for the status, if some bucket of its volume does not fit.
+    /// If some bucket of the volume does not fit, records the space that releasing this bucket
+    /// would need and free. The status builds its forecast from these records.
     pub(crate) async fn record_release_space(&self, import: &mut Import) -> Result<()> {
         if import.job.source.volume.is_none() {
             return Ok(());
@@ -281,7 +285,8 @@ fn forecast(
     let slack = headroom + MARGIN + space.copy_bytes / 100;
     let needed = (space.growth_bytes + space.largest_bytes + slack + below_reserve)
         .saturating_sub(space.spare_bytes);
-    // A drive takes one fragment of each blob at most, so a large disk can't make up for a small one.
+    // Also check each drive separately. A drive takes at most one fragment of each object, so a
+    // large disk can't make up for a small one.
     let share = (space.copy_bytes + slack).div_ceil(scheme.layout.width().into());
     let at_end = |drive: &Drive| {
         let freed = space.freed_bytes.get(&drive.id.to_string());

@@ -2,13 +2,14 @@
 //! stopped MinIO, and then run MinIO on them again. Each earlier change in this store is then a
 //! conflict.
 //!
-//! MinIO's clients never saw that change, and may have built on the state that it replaced. So such
-//! a key is neither copied nor deleted from MinIO's files until an operator has chosen, and clients
-//! keep getting the local state.
+//! MinIO's clients never saw such a change, and may have built on the state that it replaced. So
+//! until an operator has chosen a side, the key is not copied, MinIO's files of it are not deleted,
+//! and clients keep getting the local state.
 //!
-//! A later write erases the date of the earlier one. So the key gets a *mark*: a record with the id
-//! [`MARK`]. Its ETag is empty while the conflict is open, and is the *stamp* that identifies
-//! MinIO's last run once the conflict is resolved.
+//! A conflict is detected by the date of the local change, but another write to the key would
+//! replace that date. So the key gets a *mark*: a record with the version id [`MARK`]. The mark's
+//! ETag is empty while the conflict is unresolved. Afterwards it is the *stamp*, a string that
+//! identifies MinIO's last run.
 
 use futures::FutureExt;
 use holdfast_metadata::imports::{KeyState, RecordReason, SourceState};
@@ -29,7 +30,8 @@ use crate::import::source::Source;
 use crate::import::sync_key::{KeySync, Mode, current_etag, listed_fields};
 use crate::remote::{Result, TransferError, retrying};
 
-/// No version has this id. It also begins the fingerprints of these conflicts.
+/// The version id of a mark, which no real version has. It is also the prefix of the fingerprints
+/// of these conflicts.
 const MARK: &str = "after-return";
 
 /// What the walk over the bucket does next with a key.
@@ -44,7 +46,8 @@ pub(crate) enum AfterReturn {
     Open(Outcome),
 }
 
-/// How a key that was changed here differs from MinIO's.
+/// The details of a conflict: how a key that was changed here differs from MinIO's. `theirs` are
+/// MinIO's versions, and `current` is the current version here.
 struct Dispute {
     theirs: Vec<Version>,
     current: Option<Version>,
@@ -61,7 +64,8 @@ struct Dispute {
 }
 
 impl Source {
-    /// Returns the time up to which local changes precede MinIO's last run.
+    /// Returns when MinIO was found to have run again, if it has. Local changes up to this time
+    /// count as made before that run.
     pub(crate) fn returned_ms(&self) -> Option<u64> {
         self.facts.volume.as_ref()?.returned_ms
     }
@@ -168,7 +172,9 @@ impl KeySync<'_> {
         Ok(AfterReturn::Resolved)
     }
 
-    /// After [`AfterReturn::KeptBoth`]. The versions that can't be copied stay in MinIO's files, like the others.
+    /// Copies the key's missing versions after the operator has chosen to keep both sides
+    /// ([`AfterReturn::KeptBoth`]). A version that can't be copied is no problem, because all of
+    /// MinIO's files of the key are kept.
     pub(crate) async fn copy_undisputed(&self) -> Result<Outcome> {
         let mode = Mode {
             skips_refused: true,
@@ -247,7 +253,8 @@ impl KeySync<'_> {
         Ok(differs.then_some(Dispute { theirs, ..dispute }))
     }
 
-    /// Whether an upload here of the same bytes differs from MinIO's object, or has less protection.
+    /// Given an upload here with the same bytes as MinIO's object, returns whether its metadata or
+    /// tags differ, or it lacks MinIO's encryption or lock.
     async fn has_other_attributes(&self, own: &Version, theirs: Option<&Version>) -> Result<bool> {
         let is_upload = !own.is_imported() && !own.is_delete_marker;
         let Some(theirs) = theirs.filter(|it| is_upload && !it.is_delete_marker) else {

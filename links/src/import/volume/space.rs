@@ -1,10 +1,10 @@
 //! Keeps the import of a stopped MinIO's files from filling the disk that this store may share with
 //! them.
 //!
-//! Measurements of the free space lag, so copies reserve their space in a ledger that all imports
-//! of the process share. A bucket's whole size is reserved when its copy begins, and moves key by
-//! key into a [`Reservation`]. The *headroom* stays free for clients. A *release* is an import that
-//! deletes MinIO's files as it goes.
+//! Measurements of the free space lag behind the writes, so copies reserve their space in a ledger
+//! that all imports of the process share. A bucket's whole size is reserved when its copy begins.
+//! Each key then takes its part of that as a [`Reservation`]. The *headroom* is the space that
+//! stays free for clients. A *release* is an import that deletes MinIO's files as it goes.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::Engine;
 
-/// The drives measure their free space every second.
+/// How long a write may take to show in the free space, which the drives measure every second.
 pub(super) const MEASUREMENT_LAG: Duration = Duration::from_secs(2);
 const MEASUREMENT_TTL: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -46,8 +46,8 @@ struct Reserved {
     /// Bytes reserved for the keys of admitted buckets whose copy has not begun.
     for_buckets: u64,
     in_flight: u64,
-    /// Bytes of finished copies that a measurement may not include yet, by the period in which they
-    /// ended.
+    /// Bytes of finished copies that a measurement may not include yet: those that ended in the
+    /// current period of `MEASUREMENT_LAG`, and those of the previous period.
     recent: [u64; 2],
     period_began: Option<Instant>,
 }
@@ -86,7 +86,7 @@ pub(super) fn needed_bytes(versions: u64, bytes: u64) -> u64 {
         .saturating_add(versions.saturating_mul(2048))
 }
 
-/// The space for one pass.
+/// The reservations of one pass over a bucket.
 pub(crate) struct Space {
     ledger: Arc<SpaceLedger>,
     policy: String,
@@ -182,9 +182,9 @@ impl Space {
 }
 
 impl SpaceLedger {
-    /// Reserves space for a copy that a client's request needs. It may use the headroom, but leaves
-    /// as much free as it takes. The error is the number of missing bytes. A cluster's gateway
-    /// can't measure free space, and gets `None`.
+    /// Reserves space for a copy that a client's request needs. The copy may use the headroom, but
+    /// as many bytes as it takes must stay free, up to the full headroom. The error is the number
+    /// of missing bytes. Returns `None` in a cluster's gateway, which can't measure free space.
     pub(crate) async fn reserve_for_client(
         self: &Arc<Self>,
         policy: &str,
