@@ -1,8 +1,9 @@
-//! The IAM calls on accounts. An account owns buckets and users. The *first account* exists in
-//! every store, and only its principals have the `admin:` actions that manage the others.
+//! The IAM calls on accounts. An account owns buckets and users. The *first account* is the
+//! built-in account that administers the store. Only its principals have the `admin:` actions that
+//! manage the other accounts.
 //!
-//! A [`Session`] is one authenticated request. Its `change` commits a plan, and plans again after a
-//! concurrent change.
+//! A [`Session`] is one authenticated request. Its method `change` takes a closure that validates
+//! the call and returns the changes to commit. The closure runs again after a concurrent change.
 
 use holdfast_identity::AccountId;
 use holdfast_macros::boxed;

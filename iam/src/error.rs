@@ -33,7 +33,7 @@ pub enum IamError {
     /// A parameter is well formed but can't be used.
     #[error("{0}")]
     InvalidInput(String),
-    /// The server's root key and the first account can't be changed here.
+    /// The call would change the server's root key, or rename or delete the built-in first account.
     #[error("{0}")]
     UnmodifiableEntity(String),
     /// Every attempt conflicted with a concurrent change. The call can be retried.

@@ -1,7 +1,8 @@
 //! Groups and their members. Joining or leaving a group adds or removes all of its policies.
 //!
-//! The calls are methods of [`Session`], which is one authenticated request. Its `change` commits a
-//! plan, and plans again after a concurrent change.
+//! The calls are methods of [`Session`], which is one authenticated request. Its method `change`
+//! takes a closure that validates the call and returns the changes to commit. The closure runs
+//! again after a concurrent change.
 
 use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamUser};

@@ -1,9 +1,11 @@
 //! Access keys of users, and root keys of accounts.
 //!
-//! The caller receives the secret of a new key, so that key may neither have more permissions nor
-//! expire later than the key that signed the call. The same applies to a reactivated key. For a
-//! role session, the expiry of the key that assumed the role applies. Otherwise an administrator
-//! who signs in could not create a long-lived key.
+//! The caller receives the secret of a new key. So the new key may neither have more permissions
+//! nor expire later than the key that signed the call. The same applies to a reactivated key.
+//!
+//! If the caller is a role session, the limit is the expiry of the key that assumed the role, and
+//! not that of the session. Otherwise an administrator who signs in could not create a long-lived
+//! key.
 
 pub(crate) mod pair;
 
@@ -228,7 +230,8 @@ impl Session {
                 limits::KEY_LIMIT_CHARS,
             )?;
             rights::check_syntax(policy)?;
-            // An imported key is already in use with this policy.
+            // Don't reject an imported key for a Deny that can never match. The key is already in
+            // use with this policy.
             if new.pair.is_none() {
                 rights::check_denies(policy, None, PolicyKind::Identity)?;
             }
@@ -298,8 +301,8 @@ impl Session {
         Ok(bounds)
     }
 
-    /// Resolves the owner of keys and authorizes `action` on it. `None` is the account's root,
-    /// which a user can never select.
+    /// Returns the user whose keys a call is about, and authorizes `action` on that user. Returns
+    /// `None` for the account's root keys, which a call by a user never selects.
     #[boxed]
     pub async fn key_owner(&self, action: &str, user: Option<&str>) -> Result<Option<IamUser>> {
         let own = self

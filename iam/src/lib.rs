@@ -53,8 +53,8 @@ use crate::oidc::Issuers;
 /// Maximum number of attempts for a change, enough for dozens of busy gateways. Each failed attempt
 /// means that another process has committed a change.
 const MAX_ATTEMPTS: usize = 500;
-/// Maximum wait for the change lock. After that, a change runs concurrently with the one that
-/// hangs.
+/// Maximum wait for the lock `Iam::changing`. After that, a change runs without the lock, beside
+/// the one that holds it.
 const MAX_LOCK_WAIT: Duration = Duration::from_secs(20);
 
 /// The IAM service. Cheap to clone.
@@ -83,7 +83,8 @@ impl Iam {
         }
     }
 
-    /// Protects this process's root key even if its row lacks [`ROOT_KEY_DESCRIPTION`].
+    /// Names this process's root key, so that no call can deactivate or delete it. A key with the
+    /// description [`ROOT_KEY_DESCRIPTION`] is protected anyway.
     #[must_use]
     pub fn with_root_key(mut self, access_key: impl AsRef<str>) -> Self {
         self.root_key = Some(access_key.as_ref().into());

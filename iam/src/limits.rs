@@ -8,8 +8,8 @@ pub use holdfast_identity::limits::{
 use super::error::{IamError, Result};
 
 /// Maximum total size of the inline policies of a user, group or role, measured by
-/// [`policy_chars`]. AWS's limit of 2,048 for a user would hold only four of the console's grants.
-/// This is a third of the size that attached policies can have.
+/// [`policy_chars`]. AWS's limit of 2,048 for a user would hold only four of the bucket grants that
+/// the console writes. This value is a third of the total size that attached policies can have.
 pub const INLINE_CHARS: usize = 20_480;
 /// Maximum number of users in an account.
 pub const USERS_PER_ACCOUNT: usize = 5000;

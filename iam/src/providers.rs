@@ -117,7 +117,8 @@ impl Session {
     pub async fn test_provider(&self, provider: &OidcProvider) -> Option<String> {
         let error = self.iam.issuers.test(provider).await.err()?;
         tracing::warn!(%error, "saved an OpenID Connect provider that can't be used");
-        // The cause can name internal addresses, and quote the provider's response.
+        // The cause can name internal addresses and quote the provider's response. Show it only to
+        // the first account, which belongs to the store's operator.
         let cause = match self.caller.account.id.is_first() {
             true => error.to_string().replace(char::is_control, " "),
             false => format!("provider {}: the server's log has the cause", provider.name),

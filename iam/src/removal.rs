@@ -2,8 +2,9 @@
 //! don't allow that.
 //!
 //! The caller must be allowed the action of each individual step, so that a Deny of any step
-//! applies here too. It does not need the permissions that the removed policies deny, because their
-//! holder is deleted with them.
+//! applies here too. Normally, removing a policy with a Deny also requires the permissions that it
+//! denies. That check is skipped here, because the user or role that would gain them is deleted
+//! too.
 
 use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamRole, IamUser};

@@ -54,7 +54,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Returns the condition keys of a call, including the entries of `own` that have a value.
+    /// Returns the condition keys of a call. `own` has additional keys that are specific to the
+    /// call, of which those with a value are included.
     pub(super) fn conditions(&self, iam: &Iam, own: &[(&str, Option<&str>)]) -> ConditionValues {
         let now = Timestamp::from_ms(iam.clock.now_ms());
         let values = [
@@ -136,8 +137,8 @@ impl Session {
         self.authorize_tagged(action, &entity.arn(), entity.tags(), None)
     }
 
-    /// Authorizes an action on a tagged resource. A caller in another account always passes,
-    /// because entering that account required full permissions.
+    /// Authorizes an action on a tagged resource. A caller that acts in an account other than its
+    /// own always passes, because `in_account` has already required full permissions for that.
     pub(super) fn authorize_tagged(
         &self,
         action: &str,
@@ -200,12 +201,14 @@ impl Session {
         everything.is_some_and(|it| covers(&self.caller, &it.document).is_ok())
     }
 
-    /// Checks that the caller has the permissions that the policy allows.
+    /// Checks that the caller may attach the policy: it must have all permissions that the policy
+    /// allows.
     pub(super) fn check_may_add(&self, document: &str) -> Result<()> {
         Ok(covers(&self.caller, &stored(document))?)
     }
 
-    /// Checks that the caller has the permissions that the policy denies.
+    /// Checks that the caller may remove the policy: it must have all permissions that the policy
+    /// denies.
     pub(super) fn check_may_remove(&self, document: &str) -> Result<()> {
         Ok(covers_removal(&self.caller, &stored(document))?)
     }
@@ -278,7 +281,9 @@ impl Session {
             );
         }
         if let Some(claims) = caller.claims() {
-            // The target has no claims, so it would escape a bucket's Deny on them.
+            // The caller has the claims of an OpenID Connect token, and the target has none. By
+            // acting as the target, the caller would escape a bucket policy's Deny that tests those
+            // claims.
             let issuer = claims.provider.to_lowercase();
             let keys = vec![
                 "jwt:".to_owned(),
@@ -295,9 +300,9 @@ impl Session {
         self.check_resource_policies(&subject).await
     }
 
-    /// Authorizes a change of name, path or tags, which changes the meaning of the policies that
-    /// refer to them. The caller must have the permissions that those policies allow or deny for
-    /// any value.
+    /// Authorizes a change of the name, path or tags of a user or role. Policies can refer to these
+    /// values, so the change can alter what they allow or deny. The caller must therefore have
+    /// every permission that such a policy allows or denies, for any value.
     pub(super) async fn check_may_relabel(&self, old: User, new: User) -> Result<()> {
         let arn = |user: &User| {
             let user = Some(user.clone());

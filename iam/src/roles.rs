@@ -1,7 +1,7 @@
 //! Roles, their trust policies and their tags.
 //!
-//! The author of a trust policy can name themselves in it, so writing one requires all the role's
-//! permissions.
+//! The author of a trust policy could let themselves assume the role. So writing a trust policy
+//! requires all of the role's permissions.
 
 mod instance_profiles;
 

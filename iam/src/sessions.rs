@@ -125,7 +125,8 @@ impl Iam {
         }))
     }
 
-    /// Validates the request of a caller who may assume `role`.
+    /// Validates the parameters of a request for `role`, and returns the session to create. The
+    /// caller has already checked the trust policy.
     pub(super) async fn role_session(
         &self,
         role: &IamRole,

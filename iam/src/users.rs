@@ -1,5 +1,6 @@
 //! The IAM calls on users and their tags. They are methods of [`Session`], which is one
-//! authenticated request. Its `change` commits a plan, and plans again after a concurrent change.
+//! authenticated request. Its method `change` takes a closure that validates the call and returns
+//! the changes to commit. The closure runs again after a concurrent change.
 
 use std::collections::BTreeMap;
 

@@ -78,8 +78,8 @@ impl Claims {
         provider: &OidcProvider,
         mut response: Map<String, Value>,
     ) {
-        // Take session tags only from the token. Its bearer could drop userinfo claims by sending
-        // an invalid access token.
+        // Take session tags only from the token. The client could suppress tags from the userinfo
+        // endpoint, by sending an invalid access token.
         response.retain(|name, _| !name.starts_with(TAGS_CLAIM));
         let (own, more) = (&mut self.all, trusted(provider, response));
         for (name, value) in more.known {
@@ -122,6 +122,8 @@ fn accepted_audience<'a>(
     })
 }
 
+/// Splits a token's claims into the trusted ones (`known`) and the names of those whose value is
+/// unknown: unverified, too deeply nested, or not included in the token.
 fn trusted(provider: &OidcProvider, mut known: Map<String, Value>) -> TokenClaims {
     let is_true = |value: Option<&Value>| value.is_some_and(|it| *it == true || *it == "true");
     // Claims that must be fetched elsewhere (OpenID Connect Core, 5.6.2). Their sources can hold access tokens.

@@ -1,7 +1,8 @@
 //! HTTP requests to an OpenID Connect provider.
 //!
-//! An account's administrator chooses these addresses. Only providers of the first account may
-//! therefore be on private networks or on this machine, and none may be link-local.
+//! An account's administrator chooses these addresses, and must not be able to reach the store's
+//! internal network through them. So only providers of the *first account*, which belongs to the
+//! store's operator, may be on private networks or on this machine. No provider may be link-local.
 
 use std::path::Path;
 

@@ -1,8 +1,11 @@
-//! Tests providers, and records those that this process can't use.
+//! Health checks of OpenID Connect providers. Each process keeps a list of the providers that it
+//! can't use, for `holdfast admin status`. In a cluster, the list is part of the process's
+//! heartbeat.
 //!
-//! A failed test or a failed fetch of signing keys records a failure, which lasts until a test
-//! passes or the provider is deleted. While no provider fails, a gateway sends one database query
-//! every five minutes.
+//! A provider is added to the list when a test of it fails, or when a fetch of its signing keys
+//! fails. It is removed when a later test passes, or when the provider is deleted. A gateway tests
+//! all providers every five minutes, which costs one database query, and retests the failing ones
+//! more often.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +22,13 @@ use tokio::time::{Instant, sleep};
 use super::client::Client;
 use super::{Issuers, OidcError, REFRESH_AFTER, check_url};
 
+/// How often the background task checks whether a test is due.
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum interval between retests. The first test also waits this long, because a provider may
-/// start together with the store.
+/// Maximum interval between the retests of a failing provider. A gateway also waits this long after
+/// its start before it tests all providers, because a provider may be starting at the same time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const CONCURRENT_TESTS: usize = 16;
-/// Maximum number of reported failures. Each heartbeat includes them.
+/// Maximum number of failures that a process reports. This limits the size of its heartbeats.
 const MAX_REPORTED: usize = 20;
 
 /// The providers that a process tests.
@@ -33,12 +37,13 @@ pub enum Watched {
     /// All providers, for a gateway.
     #[default]
     All,
-    /// For a worker: the providers that were saved through it, until the gateways have tested them
-    /// too.
+    /// For a worker, which serves the admin API and verifies no tokens. It tests a provider only
+    /// when an administrator saves it through that API. It keeps a failure for six minutes, by when
+    /// the gateways have tested the provider themselves.
     RecentlySet,
 }
 
-/// The current failures and their start times, by provider id.
+/// The failing providers by id, each with the time at which it began to fail and its latest error.
 #[derive(Debug, Default)]
 pub(super) struct Failures(Mutex<BTreeMap<String, (Instant, ProviderFailure)>>);
 
@@ -48,7 +53,8 @@ impl Failures {
     }
 
     pub(super) fn record(&self, provider: &OidcProvider, error: &OidcError) {
-        // The text can quote the provider's response.
+        // The error can quote the provider's response, so remove control characters and limit its
+        // length.
         let cause = error.to_string().replace(char::is_control, " ");
         let failure = ProviderFailure {
             account: provider.account,
@@ -60,8 +66,9 @@ impl Failures {
         all.insert(provider.id.clone(), (began, failure));
     }
 
-    /// Whether failing providers should be tested again. The interval grows with the age of the
-    /// newest failure.
+    /// Returns whether the failing providers should be tested again. The interval is a quarter of
+    /// the age of the newest failure, up to `LONGEST_PAUSE`. So a brief outage is cleared quickly,
+    /// and a long one causes few requests.
     fn is_retry_due(&self, last_test: Instant) -> bool {
         let age = self.lock().values().map(|it| it.0.elapsed()).min();
         age.is_some_and(|age| last_test.elapsed() >= LONGEST_PAUSE.min(age / 4))
@@ -69,7 +76,8 @@ impl Failures {
 }
 
 impl Issuers {
-    /// Returns the providers that this process can't use, starting with those of the first account.
+    /// Returns the providers that this process can't use. Those of the first account, which belongs
+    /// to the store's operator, come first, so that other accounts can't crowd them out.
     pub fn failures(&self) -> Vec<ProviderFailure> {
         let mut all = Vec::from_iter(self.failures.lock().values().map(|it| it.1.clone()));
         all.sort_by_key(|it| !it.account.is_first());
@@ -91,7 +99,8 @@ impl Issuers {
         self.failures.lock().remove(provider_id);
     }
 
-    /// Keeps [`Self::failures`] up to date. Never returns.
+    /// The background task that runs the tests, and so keeps [`Self::failures`] up to date. Never
+    /// returns.
     #[boxed]
     pub async fn watch(self: Arc<Self>, metadata: Metadata) {
         let (mut last_test, mut next_round) = (Instant::now(), Instant::now() + LONGEST_PAUSE);
@@ -109,9 +118,12 @@ impl Issuers {
             if tests_all {
                 next_round = Instant::now() + REFRESH_AFTER;
             }
-            // Taken before the query, so that a provider that is added meanwhile does not count as deleted.
+            // A failing provider that the query does not return counts as deleted. Copy the list
+            // before the query, or a provider that is created and fails meanwhile would count as
+            // deleted too.
             let mut failing = self.failures.lock().clone();
-            // A database failure is reported as a separate finding.
+            // If the database fails, skip this round. The status reports database failures
+            // separately.
             if let Ok(mut providers) = metadata.iam_of_all_accounts::<OidcProvider>().await {
                 providers.retain(|it| failing.remove(&it.id).is_some() || tests_all);
                 for deleted in failing.keys() {
@@ -127,7 +139,10 @@ impl Issuers {
 }
 
 impl Client<'_> {
-    /// Checks the keys, endpoints and files that the provider's settings need. Only gateways must have the files.
+    /// Checks that the provider publishes signing keys and the endpoints that its settings need,
+    /// and that the secret files named in its settings can be read. Only gateways use those files,
+    /// so a worker may lack them. A worker therefore ignores the client secret, and skips the whole
+    /// test if it lacks the token file.
     async fn test(&self, watched: Watched) -> Result<(), OidcError> {
         let settings = &self.provider.settings;
         if watched == Watched::RecentlySet

@@ -61,10 +61,12 @@ pub struct Issuers {
     known: Mutex<HashMap<String, (OidcSettings, Arc<Slot>)>>,
 }
 
+/// The cache entry of one provider. `found` is the last successful fetch, with the time at which it
+/// began.
 #[derive(Debug, Default)]
 struct Slot {
     found: Mutex<Option<(Instant, Arc<Discovered>)>>,
-    /// When the last fetch began, and its error. Held during a fetch.
+    /// When the last fetch began, and its error if it failed. The lock is held during a fetch.
     attempt: tokio::sync::Mutex<Option<(Instant, Option<OidcError>)>>,
 }
 

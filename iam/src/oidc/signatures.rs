@@ -34,7 +34,8 @@ pub(super) fn verify(
     keys: &[Jwk],
     issuer: &str,
 ) -> Result<Option<Map<String, Value>>, OidcError> {
-    // This fails only if a provider is already installed.
+    // Install ring as the cryptography backend of `jsonwebtoken`. This fails only if a backend is
+    // already installed.
     let _ = RING.install_default();
     let header = decode_header(token)
         .ok()

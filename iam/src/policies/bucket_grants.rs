@@ -1,10 +1,10 @@
 //! Finds the statements of bucket policies and trust policies that treat one user differently from
 //! another.
 //!
-//! A key for another user, a new name or a new tag can gain such a statement's Allow or escape its
-//! Deny. The search compares text, so it may find more statements than apply, but never fewer. It
-//! reads the policy of each bucket and role of the account, and is skipped for callers with full
-//! permissions.
+//! A caller could use such a statement to gain an Allow or to escape a Deny: by creating a key for
+//! another user, or by changing a name or a tag. The search compares text, so it may find more
+//! statements than apply, but never fewer. It reads the policy of each bucket and role of the
+//! account, and is skipped for callers with full permissions.
 
 use holdfast_identity::{AccessPolicy, PolicyKind, arn, covers, policy_json};
 use holdfast_metadata::identity::IamRole;
@@ -15,7 +15,7 @@ use crate::{Session, limits};
 
 const BUCKETS_PER_READ: usize = 500;
 
-/// The differences in a principal before and after a change.
+/// How a change alters what policies see of a principal.
 #[derive(Debug)]
 pub(crate) struct Subject {
     /// ARNs and ids that name the principal after the change.

@@ -161,8 +161,9 @@ impl Session {
             .document)
     }
 
-    /// Makes `new` the default version. An unattached policy grants nothing, so its document is
-    /// checked only when it is attached.
+    /// Makes `new` the default version. If the policy is attached, the caller must have the
+    /// permissions that the change grants. An unattached policy grants nothing, so that check is
+    /// left to the call that attaches it.
     async fn make_default(&self, policy: &mut ManagedPolicy, new: &PolicyVersion) -> Result<()> {
         if self
             .metadata()
