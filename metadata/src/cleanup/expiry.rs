@@ -42,8 +42,8 @@ impl Apply for ExpireUploads {
         for upload in &old {
             let active_ms = last_active_ms(tx, upload).await?;
             if active_ms > before_ms {
-                // Requests don't update this row, because the parts of one upload arrive
-                // concurrently.
+                // The upload is still in use, so record its last activity. UploadPart does not do
+                // this itself, because concurrent parts would contend for the row.
                 let sql = "UPDATE uploads SET since_ms = $2 WHERE upload_id = $1";
                 tx.execute(sql, values![upload, active_ms]).await?;
             } else {
@@ -97,8 +97,8 @@ impl ExpireUploads {
     }
 }
 
-/// Returns when a locked upload got its last part, or 0. An upload that a lifecycle rule will abort
-/// counts as active now.
+/// Returns when a locked upload got its last part, or 0. Returns the current time if a lifecycle
+/// rule covers the upload, so that the rule decides when it is aborted.
 async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64> {
     let sql = "SELECT bucket_id, key, created_ms, (SELECT MAX(last_modified_ms) FROM parts \
                WHERE parts.upload_id = $1) FROM uploads WHERE upload_id = $1";
@@ -135,8 +135,8 @@ pub async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
         )
         .await?;
     let blobs = blobs::expire(tx, before, limit).await?;
-    // Delete the totals of deleted buckets. Their ids are never reused, and the bytes of their
-    // uploads' parts were not subtracted.
+    // Delete the usage totals of deleted buckets, whose ids are never reused. `part_bytes` need not
+    // be 0, because deleting a bucket does not subtract the parts of its uploads.
     let totals = tx
         .execute(
             "DELETE FROM usage WHERE bucket_id IN (SELECT usage.bucket_id FROM usage \

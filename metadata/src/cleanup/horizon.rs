@@ -6,9 +6,11 @@
 //! Data that a backup may still need is never deleted. Nothing is deleted while restored metadata
 //! awaits reconciliation with the drives.
 //!
-//! A backup contains everything committed before it began. Data freed since then has a due time
-//! later than the moment it was freed. A single timestamp therefore separates the data that the
-//! backup may need from the rest. The same holds for the last segment of PostgreSQL's journal.
+//! A backup of the metadata may refer to any data that was still in use when the backup began. Data
+//! that was freed later also has a due time after that moment. So the horizon stays before the
+//! start of the oldest unexpired backup. The same reasoning applies to the *journal*, the
+//! continuous backup of PostgreSQL on the drives: data is kept until the journal has recorded its
+//! removal.
 
 use holdfast_metadata_macros::query;
 use holdfast_types::mutant::{self, Mutant};
@@ -22,8 +24,8 @@ use crate::sql::{Row, Tx, values};
 /// A horizon before every due time, so that nothing may be deleted.
 pub(crate) const NOTHING: u64 = 0;
 
-/// Deletion waits for the region's journal this long at most, since the journal may be stuck for
-/// lack of space.
+/// If the region's journal is further behind than this, deletion stops waiting for it. The journal
+/// may be stuck because the drives are full, and only deletion would free space.
 const JOURNAL_HOLD_MS: u64 = 24 * 3_600_000;
 
 /// The start of a statement that selects whether reconciliation is pending, and the time of the
@@ -76,8 +78,9 @@ pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64
     Ok(due_ms.min(row.number(1)?.saturating_sub(1)))
 }
 
-/// Returns the latest due time of data freed more than `age_ms` ago. The margin covers transactions
-/// that began before the first one in the journal's queue and then waited for a lock.
+/// Returns the latest due time of data freed more than `age_ms` ago. A transaction may have begun
+/// before the oldest one that the journal still lacks, and committed after it because it waited for
+/// a lock. The margin covers such transactions.
 fn freed_before_ms(tx: &Tx<'_>, age_ms: u64) -> u64 {
     let not_before_ms = tx.garbage_not_before_ms();
     let margin_ms = ((not_before_ms - tx.now_ms()) / 10).clamp(500, 15_000);

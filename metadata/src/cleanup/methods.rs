@@ -66,8 +66,9 @@ impl Metadata {
     }
 
     /// Like `due_garbage`, but also returns garbage whose grace period ends within `sooner_ms`. A
-    /// negative value extends the grace period instead. Includes the garbage of other regions,
-    /// which sweep it themselves. The flag says whether an entry belongs to this region.
+    /// negative value extends the grace period instead. The result includes garbage that is stored
+    /// only in other regions, and that those regions sweep. The flag says whether an entry belongs
+    /// to this region.
     #[boxed]
     pub async fn due_garbage_sooner(
         &self,
@@ -108,8 +109,8 @@ impl Metadata {
 
     /// Like `begin_sweep`, for many blobs in one transaction. Blobs whose grace period ends within
     /// `sooner_ms` count as due, and a negative value extends the grace period. A blob that
-    /// belonged to one of the versions in `being_read` is not due. The caller must know that no
-    /// other running read began before the removal.
+    /// belonged to one of the versions in `being_read` is not due. If the caller shortens the grace
+    /// period, `being_read` must contain every removed version that is still being read.
     #[boxed]
     pub async fn begin_sweeps(
         &self,
@@ -150,7 +151,7 @@ impl Metadata {
         self.finish_sweeps([garbage.blob].into()).await
     }
 
-    /// Makes an id unpublishable, unless it is published.
+    /// Permanently bars a blob id from being published, unless it has been published already.
     #[boxed]
     pub async fn condemn(&self, blob: BlobId) -> Result<CondemnOutcome> {
         self.without_assumption().run(Condemn(blob)).await

@@ -102,7 +102,7 @@ pub(crate) async fn due_strays(
 }
 
 /// Returns the strays among `fragments` that are doomed (marked for deletion). Returns none if this
-/// database did not issue the drive's mark.
+/// database did not issue the drive's mark, because the database may then have been rolled back.
 pub(crate) async fn doomed_strays(
     tx: &mut Tx<'_>,
     drive: DriveId,

@@ -12,8 +12,8 @@
 //! Transactions that *drop* references take no lock, so the order of the reads matters. The first
 //! read checks whether the blob is referenced. The second checks whether it has a garbage row that
 //! is not due yet. A drop that commits before the first read leaves such a row, which the second
-//! read finds. A drop that commits later still counts as a reference in the first read. Only rows
-//! that were seen before both reads are removed.
+//! read finds. A drop that commits later still counts as a reference in the first read. If a blob
+//! stays live, only the garbage rows that existed before both reads are removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,7 +64,8 @@ impl Apply for BeginSweeps {
         let unreferenced = unreferenced(tx, &locked.live).await?;
         let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
         let (dying, overdue) = self.all_due(tx, &unreferenced, due_ms).await?;
-        // If a blob stays live, its due garbage rows are deleted.
+        // Delete the due garbage rows of the blobs that stay live. Removing such a blob's last
+        // reference adds a new row.
         let mut dropped = locked.garbage;
         dropped.retain(|row| {
             locked.live.contains(&row.blob)

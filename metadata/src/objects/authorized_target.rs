@@ -26,6 +26,7 @@ impl AuthorizedTarget {
         self.write_order.map_or(0, |it| it.arrived_ms)
     }
 
+    /// Whether a request that arrived after this write has already changed the key.
     pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
         self.write_order
             .is_some_and(|it| it.is_overtaken(last_arrived_ms))

@@ -40,20 +40,22 @@ impl Apply for DeleteObject {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome> {
         let version = self.version.exact();
         if version.is_some_and(|it| !it.is_null()) {
-            // No later write can reuse the id.
+            // No later write can reuse this version id. So even a delete that stalled removes the
+            // version that the client meant, and its arrival time needs no check.
             tx.pin.write_order = None;
         }
         let keys = match version {
             Some(_) => Keys::Known,
-            // Create a `heads` row even for an unknown key, so that a stalled write can't create
-            // the key afterwards.
+            // Create a `heads` row even for an unknown key. The row records this delete's arrival
+            // time, so that an earlier write that stalled can't create the key afterwards.
             None if tx.pin.write_order.is_some() => Keys::All,
             None => Keys::KnownOrVersioned,
         };
         let open = LockKey::new(&self.bucket, &self.key, keys).of_version(version);
         let mut opened = open.run(tx).await?;
         if opened.head.is_none() && opened.bucket.mode.is_importing() {
-            // The key's lock orders this delete and the import of the key.
+            // An import may be about to create the key. Lock the key although it has no head yet,
+            // so that this delete and that import run one after the other.
             opened = LockKey::new(&self.bucket, &self.key, Keys::All)
                 .of_version(version)
                 .run(tx)
@@ -122,7 +124,8 @@ impl Apply for Staged<DeleteObject> {
 }
 
 impl DeleteObject {
-    /// Removes the version that was found, if any.
+    /// Removes the version that was found, if any. If none was found in an unversioned bucket that
+    /// is being imported, records the delete so that the source's object is hidden.
     async fn remove<'w>(
         &'w self,
         tx: &mut Tx<'_>,

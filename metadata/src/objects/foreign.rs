@@ -43,9 +43,9 @@ pub enum Arrival {
 pub struct ImportPosition {
     /// The next newer imported version.
     pub beneath: Option<VersionId>,
-    /// The key's newest imported version when the source was listed.
+    /// The `uid` of the key's newest imported version at the time when the source was listed.
     pub newest: Option<Uuid>,
-    /// An outdated copy of the same version.
+    /// The `uid` of an outdated copy of the same version, which this write replaces.
     pub replaces: Option<Uuid>,
     /// The version's object lock at the source.
     pub lock: LockState,
@@ -84,8 +84,9 @@ pub enum VersionLocation {
     },
 }
 
-// A copy has the attributes of its source, so the provenance counts only together with the kind of
-// uid.
+// CopyObject copies the attributes, including the provenance, but its result is not a foreign
+// version. So the provenance is trusted only if the uid is of the kind that foreign versions get
+// (`is_inherited`).
 impl Version {
     /// An empty current version at the source of an import.
     pub fn at_source(bucket: BucketId, key: &str, version_id: VersionId) -> Self {

@@ -38,7 +38,7 @@ pub struct GroupWrite {
     /// Its key.
     #[serde(skip)]
     pub key: Vec<u8>,
-    /// The owner of its slices.
+    /// The id that owns the write's bytes. It becomes the version's `uid` at the commit.
     #[serde(skip)]
     pub uid: Uuid,
     /// The kind of operation. `Delete` creates a delete marker in a versioned bucket.
@@ -73,15 +73,15 @@ pub struct Group {
 /// Publishes all writes of a group. A repeated commit changes nothing and returns the same result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitGroup {
-    /// The attempt.
+    /// Identifies this attempt, so that its outcome can be looked up after a lost reply.
     pub op: OpId,
     /// The bucket's name.
     pub bucket: String,
     /// The group.
     pub group: Uuid,
-    /// The `uid`s of the writes in key order, if the caller has waited for other regions to receive
-    /// them. If the group has any other write, the commit would break that guarantee, and fails
-    /// with `SourceChanged`.
+    /// Set if the caller has waited for other regions to receive the group's bytes: the `uid`s of
+    /// the writes that it waited for, in key order. If the group's writes have changed since, the
+    /// regions may lack some bytes, so the commit fails with `SourceChanged`.
     pub awaited: Option<Vec<Uuid>>,
     /// The request that caused the commit.
     pub origin: Origin,

@@ -35,8 +35,8 @@ macro_rules! key_is_in {
     };
 }
 
-/// Whether the row `heads` must be kept for as long as its key does not change. Such a key leaves
-/// the queue.
+/// Whether the head must be kept until its key changes again, which is the case while the key has
+/// versions. Such a key is removed from the queue and not queued again.
 ///
 /// A feature that needs a head without versions must add its condition here, and queue the keys
 /// when the condition ends.
@@ -46,15 +46,18 @@ macro_rules! is_kept {
     };
 }
 
-/// Whether nothing needs the row `heads` any more, given that it is not kept. Otherwise its key is
-/// queued again.
+/// Whether a head without versions may be deleted now. If not, its key is queued again. Each
+/// condition has a reason:
 ///
-/// - A fallback is ordered by the key's sequence, and reviewed under its lock.
-/// - An audit compares the rows of the change log with the head.
-/// - A conditional Complete fails if the key was deleted after its upload began, which only the
-///   head records.
-/// - The next change is logged under its own transaction id, which must not be below the head's.
-/// - The next Last-Modified comes from the clock, which must be well past the head's: `$1`.
+/// - The key has no fallback (an overwritten version that is kept for a lagging region). Fallbacks
+///   are ordered by the key's sequence, and are checked under the key's lock.
+/// - The key has no row in the change log. An audit compares those rows with the head.
+/// - The key has no open upload. A conditional CompleteMultipartUpload must fail if the key was
+///   deleted after the upload began, and only the head records that.
+/// - All transactions up to the head's last one have ended. The key's next change is logged under
+///   its own transaction id, which must not be below the head's.
+/// - The head's date is at most `$1`, well in the past. Without a head, the key's next
+///   Last-Modified comes from the clock alone, and it must not go back.
 macro_rules! is_unused {
     ($oldest_running:expr) => {
         concat!(
@@ -147,8 +150,8 @@ pub(crate) async fn raise_floor(tx: &mut Tx<'_>, by: u64) -> Result<()> {
     tx.execute(sql, values![by, now_ms]).await.map(drop)
 }
 
-/// Returns the oldest keys that were queued by `until_ms`. A head that changed later counts as
-/// needed.
+/// Returns the oldest keys that were queued at or before `until_ms`. A head that changed after that
+/// time is reported as still needed.
 pub(crate) async fn queued(
     tx: &mut Tx<'_>,
     until_ms: u64,
@@ -212,8 +215,8 @@ impl DeletedKey {
     }
 }
 
-/// Examines the next `limit` heads for keys that older releases deleted, and queues those. Returns
-/// how many it examined.
+/// Queues the keys that older releases deleted without queueing them. Each call examines the next
+/// `limit` heads, and returns how many it examined.
 pub(crate) async fn backfill(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let sql = "SELECT after_bucket, after_key, is_done FROM head_backfill WHERE one = 1";
     let (mut bucket, mut key) = match tx.fetch_one(sql, values![]).await? {

@@ -215,7 +215,7 @@ fn read_all(rows: &[Row]) -> Result<Vec<Version>> {
     Ok(versions)
 }
 
-/// Whether a page is read by one statement, which sees one state without a transaction around it.
+/// Whether a page is read by a single statement. Such a read is consistent without a transaction.
 pub(crate) fn is_one_statement(query: &ListQuery, dialect: Dialect) -> bool {
     let has_folders = query.delimiter.as_ref().is_some_and(|it| !it.is_empty());
     !has_folders || (dialect == Dialect::Postgres && folders::delimiter_successor(query).is_some())

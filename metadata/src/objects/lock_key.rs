@@ -1,11 +1,12 @@
 //! The first step of a command on a key: locks the bucket and the key, and reads their current
 //! state.
 //!
-//! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
-//! *sequence*).
+//! A key's *head* is its row in the table `heads`. A command locks the key by inserting or updating
+//! that row, which also counts the key's changes (its *sequence*).
 //!
-//! PostgreSQL receives all statements in one message. Each statement sees the commits that the
-//! preceding locks waited for.
+//! The locks and the reads are added to one batch, which PostgreSQL receives in one message. Each
+//! read is a separate statement after its lock. It therefore sees the changes of any transaction
+//! that the lock had to wait for.
 
 use crate::buckets;
 use crate::error::{MetadataError, Result};
@@ -19,8 +20,8 @@ use crate::objects::versions::write::{
 use crate::regions::copying::table::Policies;
 use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
 
-/// Returns the statements that PUT and DELETE begin with on PostgreSQL, for
-/// [`crate::sql::prepared`].
+/// Returns the statements that PUT and DELETE begin with on PostgreSQL, so that
+/// [`crate::sql::prepared`] can prepare them in advance. Their arguments are placeholders.
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
     let open = |keys| LockKey::new("", b"", keys);
     vec![
@@ -33,14 +34,16 @@ pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
     ]
 }
 
-/// Selects which keys are locked. Any other key has no head, and none is created for it.
+/// Decides whether a key that has no head yet is locked. Locking such a key creates its head. A
+/// command that would do nothing to an unknown key avoids that, and leaves the key unlocked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Keys {
-    /// Every key.
+    /// Always lock the key.
     All = 0,
-    /// Keys that have a head, as every key with a version does.
+    /// Lock the key only if it has a head. Every key with a version has one.
     Known = 1,
-    /// Keys that have a head, and every key in a bucket where versioning is enabled or suspended.
+    /// Lock the key if it has a head, or if the bucket's versioning is enabled or suspended. There,
+    /// a DELETE creates a delete marker even for an unknown key.
     KnownOrVersioned = 2,
 }
 
@@ -57,11 +60,14 @@ pub(crate) struct LockedState {
     pub(crate) bucket: Bucket,
     /// The key's head, if the key was locked.
     pub(crate) head: Option<Head>,
-    /// The requested version.
+    /// The requested version, if it exists.
     pub(crate) existing: Option<Existing>,
 }
 
-/// The row of a bucket that a batch reads under the bucket's shared lock.
+/// A handle to a bucket's row in a batch of reads. The row is read under the bucket's shared lock.
+///
+/// The second field, called `pin` in this file, holds the ids of the bucket and the version for
+/// which the request was authorized. The read fails if the names now refer to others.
 pub(crate) struct BucketRead(RowsHandle, AuthorizedTarget);
 
 impl BucketRead {
@@ -86,7 +92,8 @@ impl BucketRead {
     }
 }
 
-/// The head of a key that a batch locks, and the version that it reads under that lock.
+/// Handles to two results in a batch of reads: the key's head, and the version that is read under
+/// the key's lock.
 pub(crate) struct KeyRead {
     head: RowsHandle,
     existing: RowsHandle,
@@ -94,11 +101,11 @@ pub(crate) struct KeyRead {
 }
 
 impl KeyRead {
-    /// Returns no head if the key was not locked.
+    /// Returns the head and the version. Both are `None` if the key was not locked (see [`Keys`]).
     pub(crate) fn read(self, rows: &mut Fetched) -> Result<(Option<Head>, Option<Existing>)> {
         let head = rows.row(self.head);
-        // A key that had no head may have been written since. That write is ordered after this
-        // command.
+        // If the key was not locked, another transaction may have created it between the two
+        // statements. Ignore that version: this command counts as having run first.
         let existing = rows.row(self.existing).filter(|_| head.is_some());
         Ok((
             head.map(|row| read_head(&row, self.pin)).transpose()?,
@@ -132,7 +139,7 @@ impl LockedState {
 }
 
 impl<'o> LockKey<'o> {
-    /// Opens a key with its current version.
+    /// Creates a request that locks `key` and reads its current version.
     pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: Keys) -> Self {
         Self {
             bucket,
@@ -148,7 +155,8 @@ impl<'o> LockKey<'o> {
         self
     }
 
-    /// Adds the key's lock and the read of its version. A [`BucketRead`] must come before.
+    /// Adds the key's lock and the read of its version to a batch. The caller must have added a
+    /// [`BucketRead`] first, because the bucket is locked before the key.
     pub(crate) fn add_to(&self, tx: &Tx<'_>, reads: &mut Reads<'o>) -> KeyRead {
         KeyRead {
             head: reads.add(self.head(tx.dialect(), tx.now_ms(), tx.pin.arrived_ms())),
@@ -157,7 +165,7 @@ impl<'o> LockKey<'o> {
         }
     }
 
-    /// Locks the bucket and the key, and reads nothing else.
+    /// Runs the request as a batch of its own, for a command that needs no other reads.
     pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<LockedState> {
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, self.bucket, None);
@@ -165,7 +173,7 @@ impl<'o> LockKey<'o> {
         LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, key)
     }
 
-    /// Takes the key's lock.
+    /// Returns the statement that locks the key and returns its head.
     fn head(&self, dialect: Dialect, now_ms: u64, arrived_ms: u64) -> Statement<'o> {
         /// Locks the key `$2` in the bucket named `$1`, if the condition `$which` holds.
         macro_rules! of_bucket {
@@ -203,8 +211,10 @@ impl<'o> LockKey<'o> {
         if dialect == Dialect::Sqlite {
             return Statement::new(sqlite, values![bucket, key, now_ms, arrived_ms]);
         }
-        // A set (concurrent commands that share a transaction) needs one statement for all three
-        // `Keys` modes, so that it locks its keys in one order.
+        // PostgreSQL may run concurrent commands together in one transaction, called a *set*. It
+        // then uses the statement given to `in_sets`, whose parameters are arrays. That one
+        // statement handles all three `Keys` modes (`$5`), so that all keys of the set are locked
+        // in one consistent order.
         Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
             "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \
              OR (($5)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \

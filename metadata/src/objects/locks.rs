@@ -182,7 +182,8 @@ pub(crate) fn holders_of_buckets(ids: &str) -> Statement<'_> {
     )
 }
 
-/// Takes an upload's shared lock, which keeps the upload open.
+/// Takes an upload's shared lock, which prevents the upload from being completed or aborted
+/// meanwhile.
 pub(crate) fn share_upload(id: &Uuid) -> Statement<'_> {
     Statement::lock(share!("'upload ' || encode($1, 'hex')"), values![id])
 }
@@ -192,13 +193,15 @@ pub(crate) fn exclusive_upload(id: &Uuid) -> Statement<'_> {
     Statement::lock(exclusive!("'upload ' || encode($1, 'hex')"), values![id])
 }
 
-/// Takes the shared locks of all blobs that `owner` refers to, which keeps them live. An object may
-/// have ten thousand blobs, so all blobs whose ids end in the same hexadecimal digit share one
-/// lock.
+/// Takes the shared locks of all blobs that `owner` refers to, so that the sweeper (the worker that
+/// deletes unreferenced blobs) can't delete them meanwhile. An object may have ten thousand blobs,
+/// so all blobs whose ids end in the same hexadecimal digit share one lock.
 ///
-/// The statement never waits for a sweeper that holds or requests such a lock for another blob,
-/// however long that sweeper stalls. It locks the affected blobs' rows instead, which the sweeper
-/// of those blobs also locks. Row locks are only the fallback, because they create multixacts.
+/// The sweeper may hold or request one of these locks because of an unrelated blob, and it may
+/// stall. So the statement only tries each lock. If a lock is busy, the statement locks the rows of
+/// the owner's blobs with that digit instead. That protects them too, because the sweeper also
+/// locks the row of each blob that it deletes. Row locks are only the fallback, because they create
+/// multixacts.
 pub(crate) fn share_blobs_of(owner: &Uuid) -> Statement<'_> {
     Statement::lock(
         concat!(

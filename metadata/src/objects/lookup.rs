@@ -176,8 +176,8 @@ pub(crate) async fn with_slice(
     Ok(found)
 }
 
-/// Looks up a version without a slice, for HEAD. The call that first sets `hint` needs a second
-/// statement.
+/// Looks up a version without a slice, for HEAD. The first call that finds replication in use sets
+/// `hint`, and repeats its query with the status columns.
 pub(crate) async fn without_slice(
     tx: &mut Tx<'_>,
     bucket: &str,
@@ -225,7 +225,7 @@ async fn fetch(
         VersionSelector::Current => of_version!("ORDER BY found.sequence DESC LIMIT 1"),
         VersionSelector::Exact(_) => of_version!("AND found.version_id = $4"),
     };
-    // The status takes $3 as the first byte that is read.
+    // The replication status columns expect the read's first byte in $3, so pass 0.
     let id = selector.exact().map(|id| id.0.as_str());
     let rows = tx.fetch(sql, values![bucket, key, 0_u64, id]).await?;
     PackedLookup::read(rows, selector)

@@ -67,7 +67,8 @@ pub(crate) fn of_new(bucket: &Bucket, head: Head, requested: &LockState) -> Resu
         BucketLock::Off if requested.is_empty() => Ok(LockState::default()),
         BucketLock::Off => Err(MetadataError::NoObjectLock),
         BucketLock::On(default) => Ok(LockState {
-            // The default retention starts at the key's own time, which never goes back.
+            // The default retention starts at the new version's Last-Modified. For one key, that
+            // date never decreases, even if the clock goes back.
             retention: requested
                 .retention
                 .or_else(|| default.map(|default| default.from(head.last_modified_ms))),

@@ -8,8 +8,8 @@
 //!
 //! An attempt that publishes bytes inserts its blob's row. Any other attempt inserts an outcome
 //! row. To learn the outcome for certain, a caller inserts the same id as `aborted` into both
-//! tables. If the attempt's row was there first, the attempt committed. Otherwise it can never
-//! commit.
+//! tables. If the attempt's row was there first, the attempt committed. Otherwise the attempt is
+//! *fenced*: its own insert will conflict, so it can never commit.
 
 use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
@@ -27,8 +27,8 @@ use crate::placement::{blobs, debts, placements, strays};
 use crate::repair::samples;
 use crate::sql::{CountHandle, Counts, Dialect, Statement, Tx, Writes, values};
 
-/// Inserts the outcome row of an attempt that publishes no blob of its own. It must change a row:
-/// see [`Recorded`].
+/// Inserts the outcome row of an attempt that publishes no blob of its own. If no row is inserted,
+/// the attempt was fenced and must not commit: see [`Recorded`].
 pub(crate) fn record(op: &OpId, now_ms: u64) -> Statement<'_> {
     outcome(op, "done", now_ms)
 }
@@ -104,7 +104,7 @@ struct Placed<'p> {
     placement: &'p Placement,
     layout: String,
     packed: Vec<u8>,
-    /// The numbers of its drives, as the dialect takes a list.
+    /// The numbers of its drives, formatted as a list parameter for the SQL dialect.
     numbers: String,
     /// Fragments that were not written, each with the number of its intended drive.
     debts: Vec<(FragmentId, u32)>,
@@ -357,8 +357,8 @@ impl Apply for Condemn {
         match blob_state(tx, &self.0).await?.as_str() {
             "live" => Ok(CondemnOutcome::Known),
             "dead" => {
-                // The fragments count as known until the sweep has removed the placements. After
-                // that they are strays.
+                // The blob is being deleted. Until the sweep has removed its placements, the sweep
+                // is responsible for its fragments. Any that remain after that are strays.
                 Ok(if placements::is_anywhere(tx, &self.0).await? {
                     CondemnOutcome::Known
                 } else {

@@ -2,9 +2,10 @@
 //! if it shares blobs with another object.
 //!
 //! [`protects`] decides whether an existing blob is redundant enough. If not, CopyObject writes a
-//! new blob. A rename can't do that, so it queues the blobs for the `re-encode` worker and waits.
-//! Restores, forks and a scan for copies made by earlier releases also queue such blobs. Until they
-//! are re-encoded, the status reports these blobs as *underprotected*.
+//! new blob. A rename never writes bytes, so it queues the blobs for the `re-encode` worker and
+//! waits. Restores and forks also queue such blobs, and so does a one-time scan for copies that
+//! earlier releases made without this check. Until they are re-encoded, the status reports these
+//! blobs as *underprotected*. A blob's *owner* is an object that refers to it.
 
 mod methods;
 
@@ -24,7 +25,8 @@ use crate::placement::reencode::{BlobOwner, Cursor, layout_checks};
 use crate::regions::copying::table::Policies;
 use crate::sql::{Reads, Tx, values};
 
-/// The setting by which a schema migration requests the scan for a store from an earlier release.
+/// The setting that requests the scan. A schema migration sets it in a store that an earlier
+/// release created.
 const SCAN: &str = "protection-scan";
 
 /// Whether a placement survives every failure that a write with `scheme` would survive. Missing
@@ -84,8 +86,8 @@ impl Apply for Strengthen {
     }
 }
 
-/// Queues the blobs of a version that `bucket` takes from history, if they have less parity than
-/// the current policy requires.
+/// Queues the blobs of a version that a restore or fork brings from a snapshot into `bucket`, if
+/// they have less parity than the current policy requires.
 pub(crate) async fn strengthen_past(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

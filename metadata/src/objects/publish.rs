@@ -213,7 +213,8 @@ impl Apply for CopyObject {
     }
 }
 
-/// Whether a write is refused while the bucket's history is full.
+/// Whether a write is refused while the bucket's history (the old versions that are kept for
+/// snapshots) is at its size limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HistoryLimit {
     Enforced,

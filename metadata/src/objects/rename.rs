@@ -4,10 +4,10 @@
 //! A *slice* is a version's or part's reference to a byte range of a blob. Dropping one leaves a
 //! *garbage* row, which delays the blob's deletion for a grace period.
 //!
-//! It has the effect of a copy and a delete, so versioning, object lock, lifecycle, region copies
-//! and the change log need no case of their own. The source's references are dropped, not
+//! A rename has the effect of a copy and a delete, so versioning, object lock, lifecycle, region
+//! copies and the change log need no case of their own. The source's references are dropped, not
 //! reassigned: the garbage rows that this leaves protect the downloads that still read the source.
-//! Keys are locked in their order, as the commit of an atomic group does.
+//! The two keys are locked in sorted order, which prevents deadlocks.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
@@ -184,8 +184,9 @@ pub async fn was_renamed(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool> {
     is_repeated([token.token, token.request].map(|id| found.contains(&id.0)))
 }
 
-/// Decides whether a request is a repeat, from which of its token's two digests were already
-/// recorded.
+/// Decides whether a request is a repeat. A rename records two digests: one of its client token,
+/// and one of the token with the request's parameters. The arguments say which of them were already
+/// recorded. If only the first was, the token was reused for another request.
 const fn is_repeated([token, request]: [bool; 2]) -> Result<bool> {
     if token && !request {
         return Err(MetadataError::TokenReused);

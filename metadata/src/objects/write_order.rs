@@ -5,8 +5,9 @@
 //! statement that locks the key. A write that has waited for over a second is rejected if it finds
 //! a later arrival there. Parts, and the writes of atomic groups, do the same in their own rows.
 //!
-//! Each gateway has its own queue for a key, and a write in a short queue overtakes writes in a
-//! long queue. The first seconds in a queue that keeps moving therefore don't count as waiting.
+//! Each gateway queues its own writes of a key. A write in a short queue can commit before an
+//! earlier write in another gateway's long queue, although neither has stalled. So the first
+//! seconds that a write spends in a moving queue don't count as waiting.
 //!
 //! Arrival times come from the metadata's clock, which all gateways share. Waits are measured with
 //! the monotonic clock.
@@ -69,8 +70,9 @@ impl RequestTimer {
         let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
         let arrived_ms = *times.arrived_ms.get_or_init(|| date(times.arrived));
         let waiting_since = *times.waiting_since.lock();
-        // The writers of a key queue in the order in which their bytes became durable, which is not
-        // that of their arrival.
+        // The writes of a key are queued in the order in which their bytes became durable, which
+        // may differ from the order of their arrival. So a write that has not stalled yields only
+        // to requests that arrive after it was queued.
         let since_ms = match waiting_since.elapsed() <= MAX_WAIT {
             true => now_ms,
             false => date(waiting_since),
@@ -87,13 +89,14 @@ impl RequestTimer {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WriteOrder {
     pub(crate) arrived_ms: u64,
+    /// If this write stalls, it loses to any write that arrived after this time.
     yields_after_ms: u64,
     waiting_since: Instant,
 }
 
 impl WriteOrder {
-    /// Excludes time spent behind other writers of the key, none of which stalled. A write that had
-    /// already stalled keeps its place.
+    /// Excludes time spent behind other writers of the key, none of which stalled. Does nothing if
+    /// this write had already stalled before it was queued.
     pub(crate) fn exclude_queue_time(&mut self, time: Duration) {
         if self.waiting_since.elapsed().saturating_sub(time) <= MAX_WAIT {
             let time = time.min(MAX_QUEUE_TIME);

@@ -8,7 +8,8 @@
 //!   an unknown outcome inserts `aborted`. Finding fragments without a row inserts `condemned`. The
 //!   primary key lets only one of them win.
 //! - **The only transition is from `live` to `dead`.** Only the sweep makes it, with the row
-//!   locked, after finding no reference and no garbage row that is not yet due.
+//!   locked. The blob must have no reference, and the grace periods of all its garbage rows must
+//!   have ended.
 //! - **References need a live blob.** A transaction that adds a reference takes the blob's lock in
 //!   shared mode (`objects/locks.rs`), and the sweep takes it exclusively. Transactions that
 //!   decide about fragments (sweep, repair, re-encode, stray deletion) lock the row.

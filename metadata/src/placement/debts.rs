@@ -3,12 +3,14 @@
 //! A *placement* records which drives hold a blob's fragments in one region. A *stray* is a row for
 //! a fragment that may be on a drive although no placement lists it.
 //!
-//! - **A debt belongs to a current placement.** It is recorded by the transaction that creates the
-//!   placement, or with the blob and the placement locked and unchanged since the damage was seen.
-//!   Any other debt is deleted under the blob's lock ([`forget_stale`]).
+//! - **A debt belongs to a current placement.** It is recorded either by the transaction that
+//!   creates the placement, or later with the blob and the placement locked. In the second case,
+//!   the placement must be unchanged since the damage was seen. A debt whose placement is gone is
+//!   deleted under the blob's lock ([`forget_stale`]).
 //! - **A debt ends** when the fragment is durable on the drive that the placement then names.
-//! - **An `unwritten` fragment may still arrive** late on its intended drive. Ending or deleting
-//!   such a debt therefore records a stray there.
+//! - **An `unwritten` fragment may still arrive** on its intended drive, because the write that
+//!   gave up on that drive may yet finish. Ending or deleting such a debt therefore records a stray
+//!   there.
 //! - While a fragment has a debt, the strays of its blob are kept, because one of them may be its
 //!   only copy.
 

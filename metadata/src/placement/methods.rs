@@ -39,7 +39,8 @@ impl Metadata {
         let numbers = &self.inner.drives;
         let is_strange = |blob| unpack_blob(numbers, blob).is_err();
         if packed.placed.iter().any(is_strange) {
-            // A number that is not known yet may be a new drive's.
+            // A placement has a drive number that is not cached. It may belong to a drive that
+            // another process has just added.
             self.reload_drive_numbers().await?;
         }
         let mut page = PlacementPage {
@@ -94,8 +95,8 @@ impl Metadata {
         .await
     }
 
-    /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the
-    /// drive.
+    /// How many fragments of live blobs are on a drive. The count may be approximate while blobs
+    /// change, but zero guarantees that no placement names the drive.
     ///
     /// # Errors
     /// `Corrupt` if a placement can't be read: it may name the drive.

@@ -1,8 +1,9 @@
-//! Finds a blob's owners: the versions (including those in history), parts and staged writes that
-//! refer to it. Also reads the attributes that determine each owner's layout.
+//! Finds a blob's owners: the versions (including those kept for snapshots), parts and staged
+//! writes that refer to it. Also reads the attributes that determine each owner's layout.
 //!
 //! A *staged* write belongs to an atomic group that is not committed yet. An owner's storage class
-//! is *hot* if it is meant for frequent reads, and a shared blob follows its hottest owner.
+//! is *hot* if it is meant for frequent reads, and a shared blob gets the layout of its hottest
+//! owner.
 
 use holdfast_types::BlobId;
 

@@ -153,8 +153,9 @@ pub(crate) async fn set_last_generation(
     Ok(())
 }
 
-/// Returns whether a fragment has a later generation than a placement of its blob. If so, raises
-/// `last_generation`, so that only higher generations are allocated from now on.
+/// Returns whether a fragment that was found on a drive has a later generation than its blob's
+/// placement. If so, raises `last_generation`, so that only higher generations are allocated from
+/// now on.
 pub(crate) async fn raise_last_generation(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool> {
     let later = tx
         .execute(
@@ -249,7 +250,8 @@ static SAVE: ListSql = ListSql::new(
         Column::Text("layout"),
         Column::Bytes("drives"),
     ],
-    // Every row exists. An upsert finds it by its key, which a join with the list might not.
+    // This only updates, because every row exists. It is an upsert because that always uses the
+    // primary key, while an UPDATE joined with the list might scan the table.
     "INSERT INTO placements (blob_id, region, generation, layout, drives) SELECT * FROM listed \
      WHERE true ON CONFLICT (blob_id, region, generation) DO UPDATE SET drives = excluded.drives",
 );
@@ -376,9 +378,9 @@ fn read_blob(row: &Row, region: &Region) -> Result<PackedBlob> {
     Ok((row.blob(0)?, row.number(1)?, read(row, 2, region)?))
 }
 
-/// Returns the live blobs after `after` with their newest placement in a region, ordered by id.
-/// With a comparison to `MAX(generation)`, PostgreSQL would expect almost no rows, and sort the
-/// rest of the table for every page.
+/// Returns the live blobs after `after` with their newest placement in a region, ordered by id. The
+/// query uses `NOT EXISTS` to find the newest generation. With a comparison to `MAX(generation)`,
+/// PostgreSQL would expect almost no rows, and sort the rest of the table for every page.
 async fn newest(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -386,7 +388,8 @@ async fn newest(
     limit: usize,
 ) -> Result<Vec<Row>> {
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
-    // Without statistics, PostgreSQL expects a plain equality to leave almost no rows either.
+    // The `CASE` expressions have the same purpose. Without statistics, PostgreSQL expects a plain
+    // equality to match almost no rows.
     tx.fetch(
         "SELECT placements.blob_id, blobs.len, placements.generation, placements.layout, \
          placements.drives FROM placements \
@@ -427,7 +430,8 @@ pub(crate) async fn next_page(
     for row in &rows {
         match read_blob(row, region) {
             Ok(placed) if placed.2.is_whole() => page.placed.push(placed),
-            // The blob id is still reliable, because two tables agree on it.
+            // The row is corrupt, but its blob id can be trusted, because the join found the same
+            // id in `blobs`.
             _ => page.unreadable.push(row.blob(0)?),
         }
     }

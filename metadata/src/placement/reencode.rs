@@ -13,8 +13,9 @@
 //! 3. *Switch* makes the new generation current if the old one still is. The same transaction
 //!    records each old fragment as a stray, to be deleted after the grace period.
 //!
-//! A failed attempt leaves strays, which fall due at the next begin or after a timeout. Attempts
-//! never share a generation, so fragments of different layouts can't be confused.
+//! A failed attempt leaves strays. They are deleted after a timeout, or earlier if another attempt
+//! begins for the same blob. Attempts never share a generation, so fragments of different layouts
+//! can't be confused.
 //!
 //! Jobs that re-encode a bucket's existing objects are rows too. A worker holds a lease on its job,
 //! and saves a cursor and counters with it. Individual blobs whose owners changed storage class are
@@ -155,18 +156,19 @@ pub struct BlobOwners {
     pub known: Vec<BlobOwner>,
     /// Whether the blob has more than [`Self::LIMIT`] owners, so that some may be missing.
     pub is_truncated: bool,
-    /// Whether an owner is in a bucket with history or Object Lock, which protect it from that
-    /// bucket's clients.
+    /// Whether an owner is in a bucket with snapshots or Object Lock. Such an owner must survive
+    /// whatever that bucket's clients do.
     pub is_protected: bool,
 }
 
 impl BlobOwners {
-    /// Maximum number of owners read. Each copy into another class causes a check, so reading all
-    /// owners would take quadratic time.
+    /// Maximum number of owners read. Each copy of an object into another storage class adds an
+    /// owner and causes a layout check. If every check read all owners, many copies would take
+    /// quadratic time.
     pub const LIMIT: usize = 100;
 
-    /// Whether no owner has a hotter class than `class`, so that `class` may decide the layout.
-    /// Unknown owners count as `STANDARD`.
+    /// Whether no owner has a hotter class (one meant for more frequent reads) than `class`, so
+    /// that `class` may decide the layout. Unknown owners count as `STANDARD`.
     pub fn is_hottest(&self, class: Option<&str>) -> bool {
         let known = self.known.iter().map(|it| it.storage_class.as_deref());
         !known

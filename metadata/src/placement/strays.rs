@@ -12,11 +12,12 @@
 //!   deletes that row, and fails if the row is gone.
 //! - **Doomed before deleted.** `doomed` marks a stray for deletion. It is set under the blob's
 //!   lock, when the stray is due and no placement or debt needs the fragment. A doomed row is never
-//!   reserved, taken or reset. It is deleted once the fragment is off the drive.
+//!   reused as a reservation, and the mark is never cleared. It is deleted once the fragment is off
+//!   the drive.
 //! - **`not_before_ms` outlasts every user of the fragment**: readers of the earlier placement (the
 //!   grace period), an active writer (the attempt's timeout), and unexpired backups.
-//! - A fragment that was moved away, or that an abandoned write may still deliver, is recorded by
-//!   the transaction that makes it surplus. No later transaction would know about it.
+//! - The transaction that moves a fragment away, or that abandons a write to a drive, records the
+//!   stray itself. No later transaction would know that the fragment may be there.
 //! - **Only an old copy may be deleted before `not_before_ms`.** That is a fragment that a
 //!   placement once named, marked by `old_copy_bytes`. No writer is active on it, and a reservation
 //!   clears the mark.
@@ -171,7 +172,8 @@ pub(crate) async fn note_found(
     Ok(inserted == 1)
 }
 
-/// Fragments on drives, each with its length if it is an old copy, and otherwise with 0.
+/// Fragments to record as strays, by drive number. The value is the fragment's length if it is an
+/// old copy (see the module comment), and otherwise 0.
 pub(crate) type Leftovers = BTreeMap<(u32, FragmentId), u64>;
 
 static RECORD_ALL: ListSql = ListSql::new(
@@ -196,7 +198,7 @@ static RECORD_ALL: ListSql = ListSql::new(
 
 /// Records as strays the fragments that are on, or may still reach, a drive that no placement names
 /// any more. They get the grace period, because earlier readers and late writers may still access
-/// them. An old copy that already has a row gets the later of the two times.
+/// them. If an old copy already has a row, the later due time applies.
 pub(crate) async fn record_all(tx: &mut Tx<'_>, leftovers: &Leftovers) -> Result<()> {
     if leftovers.is_empty() {
         return Ok(());
@@ -317,7 +319,8 @@ fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String> {
     key_list(&fragments.iter().map(|it| (drive, it.clone())).collect())
 }
 
-/// The deletion horizons. Strays that are due at or before these times may be deleted.
+/// The latest due times for which strays may be deleted now: `any_ms` for all strays, and
+/// `old_copies_ms` for old copies, which may be deleted early.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Horizons {
     pub(crate) any_ms: u64,

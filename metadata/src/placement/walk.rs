@@ -10,7 +10,7 @@ use holdfast_types::{BlobId, BlobLocation};
 use crate::error::{MetadataError, Result};
 
 /// The position of a walk. [`crate::Metadata::next_placements`] reads the next page. It returns the
-/// same page until the caller passes it, so a failed step is repeated.
+/// same page until the caller calls [`Self::pass`], so a failed step is repeated.
 #[derive(Debug, Clone)]
 pub struct PlacementWalk {
     pub(crate) after: Option<BlobId>,

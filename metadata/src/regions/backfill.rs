@@ -1,10 +1,12 @@
 //! Backfill scans: each scans one bucket for objects that a region needs but that were not queued
 //! for it when they were written.
 //!
-//! A change that may add a destination restarts the scans in the same transaction. Earlier
-//! transactions may still write under the old settings, so a scan waits until they have ended. Such
-//! a transaction may have read the old settings without having a transaction id yet. A scan
-//! therefore gets its starting transaction id only in a second check, seconds after the first.
+//! A change of settings that may add a destination region restarts the scans in the same
+//! transaction. Transactions that are still running may write objects under the old settings, and
+//! the scan must not miss those. So a scan records a transaction id (`begins_after`), and begins
+//! only once all lower ids have ended. A running transaction may have read the old settings without
+//! having an id yet. The id is therefore recorded not when the scan is created, but at the next
+//! call of `register_scans`, seconds later.
 //!
 //! A scan is a row of `region_searches`. It queues copies in `owed_copies`, and the region's copy
 //! worker runs it.
@@ -29,7 +31,8 @@ pub(crate) async fn restart_all(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Restarts the scan of each bucket and region that has no safe point.
+/// Restarts the scan of each bucket and region that has no safe point (a state of the bucket of
+/// which the region has every object).
 pub(crate) async fn restart_without_safe_points(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "DELETE FROM region_searches WHERE NOT EXISTS (SELECT 1 FROM safe_points \
                WHERE safe_points.bucket_id = region_searches.bucket_id AND safe_points.region = region_searches.region)";
@@ -54,7 +57,8 @@ pub(crate) async fn register_scans(tx: &mut Tx<'_>, region: &Region) -> Result<(
     let number = tx.dialect().pick(
         "UPDATE region_searches SET begins_after = 0 \
          WHERE region = $1 AND (begins_after IS NULL OR begins_after > 0)",
-        // An id above all current ids is from another server, from which the metadata was moved.
+        // Also replace an id that is above all current ids. It came from another PostgreSQL server,
+        // from which the metadata was moved here, and the scan would never begin.
         concat!(
             "UPDATE region_searches SET begins_after = now.next FROM (SELECT ",
             transaction_id!(),
@@ -124,7 +128,8 @@ pub(crate) async fn scan_page(
     limit: usize,
 ) -> Result<()> {
     let policies = Policies::fetch(tx).await?;
-    // Any policy can be an object's storage class.
+    // Consider every policy that names the region, not only the bucket's, because an object can
+    // select any policy as its storage class.
     let may_need_copies = |bucket: &&Bucket| may_copy_to(policies.naming(region), bucket, region);
     let (mut page, mut found_bytes) = (Vec::new(), 0);
     if let Some(bucket) = bucket.filter(may_need_copies) {

@@ -44,7 +44,8 @@ impl Apply for SetReplicationRules {
         routes::replace(tx, &bucket, &self.routes, |it| !it.is_mirror()).await?;
         let before = std::mem::replace(&mut bucket.replication.rules, self.rules.clone());
         for rule in &mut bucket.replication.rules {
-            // The next write may be timestamped by a process whose clock is slightly behind.
+            // Move the rule's start back a little. The next write may be dated by a process whose
+            // clock is slightly behind, and the rule must cover that write.
             rule.from_ms = rule
                 .from_ms
                 .map(|ms| ms.saturating_sub(tx.max_clock_skew_ms()));
@@ -80,7 +81,8 @@ pub(crate) async fn set_outage(
     store(tx, &bucket).await
 }
 
-/// Enables or disables safe points for a bucket. Disabling drops its points.
+/// Enables or disables safe points for a bucket. A *safe point* is a snapshot of the bucket of
+/// which a region has every object. Disabling deletes the existing ones.
 ///
 /// # Errors
 /// `NoSuchBucket`.

@@ -3,13 +3,14 @@
 //!
 //! - The transaction that gives an object such a class adds the row. A backfill adds it for older
 //!   objects.
-//! - Only the first insert changes the table. It replaces `context_generation`, so the bucket's
-//!   safe points pick up the class.
-//! - The row lasts as long as the bucket, because a job that deletes its last checkpoint is the one
-//!   that most needs the safe point.
+//! - Only the first insert of a class changes the table. That change replaces `context_generation`,
+//!   so that cached settings are reloaded and the bucket gets safe points in the class's regions.
+//! - The row stays until the bucket is deleted, even if no object has the class any more. For
+//!   example, a training job may delete its last checkpoint in that class. That is when the safe
+//!   point, which still has the checkpoint, is needed most.
 //!
-//! A *safe point* is the newest cut of a bucket whose objects have all reached a region. A class is
-//! named after the storage policy that implements it.
+//! A *safe point* is the newest snapshot of a bucket whose objects have all reached a region. A
+//! class is named after the storage policy that implements it.
 
 use std::collections::BTreeMap;
 

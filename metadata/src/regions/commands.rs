@@ -80,8 +80,9 @@ impl Apply for QueueAwaitedCopies {
     }
 }
 
-/// Cancels a pending copy of a blob if the region no longer needs it. A stored copy on demand is
-/// promoted if a bucket needs it, and a pending one is cancelled.
+/// Cancels a blob's pending copy if the region no longer needs it. If the region has a copy on
+/// demand and a bucket needs the blob there, that copy becomes a full copy. A copy on demand that
+/// has not been made yet is cancelled.
 pub(crate) async fn cancel_pending_copy(
     tx: &mut Tx<'_>,
     blob: BlobId,
@@ -137,7 +138,8 @@ async fn restart_backfills_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns true in exactly one transaction, which records `setting`.
+/// Returns true only the first time that it is called with `setting` in this store. It stores the
+/// setting to remember that.
 async fn is_due_once(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
     if settings::queries::setting(tx, setting).await?.is_some() {
         return Ok(false);

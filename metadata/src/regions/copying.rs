@@ -34,7 +34,7 @@ pub const fn is_upload_parts_queue(queue: BucketId) -> bool {
 /// first.
 pub type CopyQueueId = (BucketId, CopyPriority);
 
-/// A position in an [`CopyQueueId`]: the time since which a blob is pending, and its id.
+/// A position in a queue: the time since which a blob is pending, and its id.
 pub type CopyQueueCursor = (u64, BlobId);
 
 /// A request for a page of a queue.
@@ -62,11 +62,12 @@ pub struct QueuedCopy {
     pub owners: BlobOwners,
     /// The time since which the copy is pending.
     pub since_ms: u64,
-    /// Whether the blob belongs to a version, or to the overwritten version (fallback) that is next
-    /// to be copied for its key.
+    /// Whether the copy is still needed. It is if a version uses the blob. It also is if the blob
+    /// belongs to a *fallback* (an overwritten version that is kept for a lagging region), and that
+    /// fallback is the next one of its key to be copied.
     pub is_needed: bool,
-    /// Whether its bucket's policy, one of its replication rules or a pending snapshot names the
-    /// region.
+    /// Whether its bucket's policy, one of its replication rules or an unfinished snapshot copy
+    /// sends objects to the region.
     pub is_named_by_bucket: bool,
     /// The key of one of the objects or uploads that use the blob.
     pub key: Vec<u8>,

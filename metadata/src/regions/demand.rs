@@ -81,10 +81,10 @@ pub struct DemandUsage {
     pub pending: u64,
     /// Number of copies dropped so far.
     pub dropped: u64,
-    /// Whether the policy also names the region for full copies, and the backfill may still promote
-    /// some of these.
+    /// Whether the policy also requires full copies in the region, and the scan of its existing
+    /// objects has not finished. That scan may turn some of these cached copies into full copies.
     pub awaits_backfill: bool,
-    /// Whether copies of a released pin wait to be dropped.
+    /// Whether some copies were kept only for a pin that has been released, and wait to be dropped.
     pub has_released: bool,
 }
 

@@ -27,7 +27,8 @@ pub struct BucketReplication {
     /// Regions that are down and that the bucket's writes do not wait for. Copies to them are still
     /// queued.
     pub waived: Vec<Region>,
-    /// Whether the bucket has opted out of safe points.
+    /// Whether the bucket has opted out of safe points, the automatic snapshots of which a region
+    /// has every object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_no_safe_points: bool,
 }
@@ -131,8 +132,9 @@ impl<'o> Candidate<'o> {
     /// Describes an unfinished object of at least `size` bytes. A filter matches only if all
     /// possible sizes pass.
     pub const fn at_every_size_from(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
-        // Filters compare their lower bound with the range's end, and their upper bound with its
-        // start.
+        // The range is reversed on purpose. Filters compare their lower bound with the range's end,
+        // and their upper bound with its start. So a lower bound is tested against `size`, and any
+        // upper bound fails.
         let sizes = RangeInclusive::new(u64::MAX, size);
         Self {
             key,

@@ -5,13 +5,15 @@
 //! destination region has the new version or a complete later fallback. Creating, ending or
 //! dropping a fallback requires its key's lock.
 //!
-//! To forget a region, an operator first removes it from the policies, which may cancel all pending
-//! copies. A fallback therefore also stays for some days while only one region has the new version.
+//! Before an operator gives up a failed region, they remove it from the policies. That may cancel
+//! all pending copies, just when the fallbacks are needed. A fallback therefore also stays for some
+//! days while only one region has the new version.
 //!
-//! **The backlog belongs to the key.** A key may be overwritten faster than it is copied. The
-//! oldest fallback that is pending for a region is therefore kept and copied like a version.
-//! Fallbacks between it and the current version are skipped. Each passes its age and deadline to
-//! the next pending version ([`pass_on_age`]) before its own pending copies may be deleted.
+//! **Lag is tracked per key, not per version.** A key may be overwritten faster than it is copied.
+//! The oldest fallback that is pending for a region is therefore kept and copied like a version.
+//! Fallbacks between it and the current version are skipped. Each skipped fallback passes its age
+//! and deadline to the next pending version ([`pass_on_age`]) before its own pending copies may be
+//! deleted.
 //!
 //! A fallback's *successor* is the version that replaced it. A region's *backlog* is its pending
 //! copies, the rows of `owed_copies`. A worker *reviews* each fallback from time to time, and drops
@@ -77,9 +79,9 @@ macro_rules! is_pending {
     };
 }
 
-/// Whether the fallback `kept` is the oldest of its key that is pending for the region. Fallbacks
-/// that no region can supply are skipped, because they would block their key for as long as it
-/// keeps being overwritten.
+/// Whether the fallback `kept` is the oldest of its key that is pending for the region. A fallback
+/// that is unreadable in every region is skipped. It could never be copied, and would block the
+/// later fallbacks of its key.
 ///
 /// `CASE` fixes the evaluation order. `has_later!` reads all later fallbacks of the key, so it must
 /// run for only a few.
@@ -206,8 +208,8 @@ pub(crate) async fn keep_reason(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Ke
                  JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
                  WHERE slices.owner = successor.uid AND owed_copies.bucket_id <> 0) AS lacking WHERE ",
                 is_latest_in!("lacking.region"),
-                // A region that would survive the loss of the only region with some of the
-                // successor's bytes.
+                // Some of the successor's bytes are in only one region, and this fallback is the
+                // latest that another region (`spare`) has.
                 ") THEN 1 WHEN (kept.unowed_ms IS NULL OR kept.unowed_ms > $2) \
                  AND EXISTS (SELECT 1 FROM slices AS opening \
                  JOIN placements AS spare ON spare.blob_id = opening.blob_id \
@@ -258,9 +260,9 @@ pub(crate) async fn postpone(
 /// Passes the age and deadline of a fallback's pending copies to the next version of its key that
 /// is pending for each region. The caller holds the key's lock and removes the fallback afterwards.
 ///
-/// The age goes to the next version and not the newest. On a frequently overwritten key, it would
-/// otherwise stay ahead of the copy worker forever. If the search reaches a fallback that the
-/// region has, nothing is passed on.
+/// The age goes to the next version and not to the newest. On a frequently overwritten key, the
+/// newest version is replaced before it is copied, so the age would be passed on forever. If the
+/// region already has a later fallback, the search stops there and nothing is passed on.
 pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
     if mutant::active(Mutant::ForgetBacklogAge) {
         return Ok(());
@@ -313,7 +315,7 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
             continue;
         };
         let (region, bucket) = (debt.text(1)?, debt.signed(2)?);
-        // Lock in the same order as a batch of copies that settles, to avoid deadlocks.
+        // Lock the rows in blob order, as the commit of a batch of copies does, to avoid deadlocks.
         let lock = concat!(
             "SELECT 1 FROM owed_copies",
             of_heir!(),

@@ -56,7 +56,8 @@ pub(crate) async fn forget_region(
         (Some(last), true) => last.as_bytes().to_vec(),
         _ => vec![0xff; 17],
     };
-    // A transaction that settles a copy to another region holds this lock.
+    // Lock the blobs. A transaction that commits a copy to another region takes the same locks, so
+    // a blob is not marked as lost while it gains a copy.
     tx.fetch(
         "SELECT blob_id FROM blobs WHERE blob_id IN (SELECT blob_id FROM placements \
          WHERE region = $1 AND blob_id > $2 AND blob_id <= $3) ORDER BY blob_id FOR UPDATE",

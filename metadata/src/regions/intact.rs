@@ -5,8 +5,8 @@
 //! needs.
 //!
 //! Every report, commit check and decision about copies in regions builds its SQL from these
-//! conditions. The existence of a placement only means that the region needs no *new* copy, since
-//! repair rebuilds a damaged one from another region.
+//! conditions. That a placement exists does not mean that it is readable. It only means that the
+//! region needs no *new* copy, because repair rebuilds a damaged placement from another region.
 //!
 //! A copy on demand (a cached copy, see `demand.rs`) may be dropped at any time. It can be read and
 //! copied, but does not count as protection.

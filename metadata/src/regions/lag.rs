@@ -53,7 +53,7 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, limit: u64) -> Result<L
     })
 }
 
-/// How many versions have lost bytes with a region.
+/// Counts the versions that lost some of their bytes when a region was given up.
 ///
 /// Counts each version at its first lost slice, so that the count can stop at its limit.
 #[query]

@@ -54,8 +54,7 @@ impl Metadata {
 
     /// Returns the requirements that are not met yet.
     ///
-    /// # Errors
-    /// `Lost` if a promise can never be fulfilled, because its bytes were lost with a
+    /// # Errors `Lost` if a requirement can never be met, because its bytes were lost with a
     /// region.
     #[boxed]
     pub async fn unmet_requirements(
@@ -206,8 +205,9 @@ impl Metadata {
         Ok(records.iter().all(|it| it.duty == DriveDuty::Removed))
     }
 
-    /// Whether the first region [is forgotten](Self::is_forgotten), and was not added again. Other
-    /// regions lose their row instead.
+    /// Whether the store's first region [is forgotten](Self::is_forgotten), and was not added
+    /// again. The first region needs this check because it has no row in `regions`. For any other
+    /// region, forgetting deletes that row.
     #[boxed]
     pub async fn is_first_region_closed(&self, first: &Region) -> Result<bool> {
         Ok(self.is_forgotten(first).await?
@@ -241,7 +241,8 @@ impl Metadata {
         let floor = self.time_floors().fallbacks;
         let due = run_query!(self.reader, fallbacks::commands::due(floor, limit))?;
         let reviewed = due.len() as u64;
-        // One at a time for each key, so that a write of the key waits for one review at most.
+        // Review the fallbacks of one key one at a time. Each review locks the key, so a client's
+        // write then waits for one review at most.
         let mut by_key = std::collections::BTreeMap::<_, Vec<_>>::new();
         for fallback in due {
             by_key
@@ -295,7 +296,8 @@ impl Metadata {
     }
 }
 
-/// Holds the forgotten mark that the first region had when it was added again.
+/// The setting that holds the first region's `forgotten_mark` from the time when the region was
+/// added again. If the two differ, the region has been forgotten since.
 const FIRST_REGION_ADDED: &str = "first_region_added_after_ms";
 
 fn forgotten_setting(region: &Region) -> String {

@@ -67,8 +67,8 @@ pub enum CopyPriority {
     Awaited,
     /// An acknowledged write.
     Written,
-    /// Backfill of objects that predate the region in their policy. Also copies on demand and the
-    /// parts of open uploads.
+    /// Backfill: objects that were written before their policy named the region. Also cached copies
+    /// and the parts of open uploads.
     Older,
 }
 
@@ -165,7 +165,7 @@ pub struct Lag {
     pub blobs: u64,
     /// Total size of those blobs.
     pub bytes: u64,
-    /// How many of those blobs predate the region in the policy.
+    /// How many of those blobs were written before the policy named the region.
     pub older: u64,
     /// The time since which the oldest of the other blobs is pending.
     pub oldest_ms: Option<u64>,
@@ -198,7 +198,8 @@ pub struct Lags {
     pub damaged: std::collections::BTreeSet<(Region, String)>,
     /// The regions and buckets that have ever missed an objective.
     pub missed: Vec<MissedObjective>,
-    /// Number of versions lost with forgotten regions, up to [`MAX_LOST_COUNTED`].
+    /// Number of versions that were lost when their regions were given up, up to
+    /// [`MAX_LOST_COUNTED`].
     pub lost_versions: u64,
 }
 
@@ -226,7 +227,8 @@ pub struct PendingVersion {
     pub place: PendingCursor,
 }
 
-/// The result of forgetting one page of a region's blobs.
+/// The result of one step in giving up (*forgetting*) a region, which removes the records of one
+/// page of its blobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forgotten {
     /// Number of blobs in the page.
@@ -270,7 +272,7 @@ pub struct Unsearched {
     pub bucket: String,
     /// Number of versions scanned so far.
     pub versions: u64,
-    /// Whether the cause is not a backfill, but that the region has too much damage to find every
-    /// unreadable copy.
+    /// True if the bucket is listed for another reason than a backfill: the region has so much
+    /// damage that not every unreadable copy could be found.
     pub is_damaged: bool,
 }

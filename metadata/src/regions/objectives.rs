@@ -14,8 +14,9 @@ const MINUTE_MS: u64 = 60_000;
 /// Updates the totals for each region and bucket in which this blob is overdue. Must run before the
 /// blob's pending copies are deleted.
 ///
-/// Other copies may have been overdue for longer. Only the oldest 1,000 are examined, so that a
-/// backlog does not slow the statement down.
+/// Other copies of the bucket may have been overdue for longer, so the minutes are counted from the
+/// earliest deadline. Only the oldest 1,000 copies are examined, so that a backlog does not slow
+/// the statement down.
 pub(crate) fn record_missed(blob: &BlobId, now_ms: u64) -> Statement<'_> {
     Statement::new(
         "INSERT INTO missed_objectives AS total (region, bucket_id, minutes, last_minute) \
@@ -35,8 +36,8 @@ pub(crate) fn record_missed(blob: &BlobId, now_ms: u64) -> Statement<'_> {
     )
 }
 
-/// Returns the minutes that a copy overdue since `due_ms` adds to a total that ends with
-/// `last_minute`.
+/// Returns how many minutes a copy that is overdue since `due_ms` has missed so far, without those
+/// that the stored total already counts. That total includes all minutes up to `last_minute`.
 pub(crate) fn unrecorded(due_ms: u64, last_minute: u64, now_ms: u64) -> u64 {
     let first = (due_ms / MINUTE_MS).max(last_minute + 1);
     (now_ms / MINUTE_MS + 1).saturating_sub(first)

@@ -8,8 +8,8 @@
 //! Requests only write the table `pins`. The region's copy worker does the rest in bounded
 //! [`steps`]. The same worker drops copies, so a blob can't be dropped while it is being pinned.
 //!
-//! The stored progress records which blobs have arrived. A copy can be damaged later, so [`list`]
-//! checks for damage.
+//! The stored progress records which blobs have arrived. A copy can be damaged later, so the query
+//! `pins` checks for damage.
 
 mod methods;
 pub(crate) mod steps;
@@ -41,7 +41,7 @@ pub(crate) const PINNED_MS: u64 = i64::MAX as u64;
 /// the budget.
 pub const RELEASED_MS: u64 = 0;
 
-/// Whether a pin has the blob `$blob` in the region `$region`.
+/// Whether a pin includes the blob `$blob` in the region `$region`.
 macro_rules! is_pinned {
     ($blob:literal, $region:literal) => {
         concat!(
@@ -121,8 +121,8 @@ pub async fn create_pin(tx: &mut Tx<'_>, key: PinKey, seconds: u64) -> Result<Pi
                 .to_owned(),
         );
     }
-    // All processes of a job may request the pin at once. They derive the same id, so they
-    // share one row.
+    // Many clients, such as the processes of one training job, may request the same pin at once.
+    // They derive the same id, so they share one row.
     let id = key.id(bucket.id);
     let now_ms = tx.now_ms();
     let sql = "SELECT COUNT(*) FROM pins WHERE bucket_id = $1 AND expires_ms > $2 AND pin_id <> $3";

@@ -109,7 +109,8 @@ pub(crate) async fn unmet_requirements(
 
 /// Selects the parts with a blob in too few of the requirement's regions. `names` lists those
 /// regions between spaces. Each row has the part number (0 for a version) and its count of lost
-/// blobs. The limit is one more than the number of unlisted parts.
+/// blobs. The caller ignores the parts that the object will not contain, so the limit is one more
+/// than their number.
 fn lacking<'v>(requirement: &'v CommitRequirement, names: &'v str) -> Statement<'v> {
     macro_rules! lacking {
         ($number:literal, $owner:literal, $from:literal) => {
@@ -249,7 +250,7 @@ fn listed(row: &Row) -> Result<PendingVersion> {
     })
 }
 
-/// How many blobs were lost with `region` and have not been swept since.
+/// Counts the blobs that were lost with `region` and have not been deleted since.
 #[query]
 pub async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM lost_blobs WHERE region = $1";

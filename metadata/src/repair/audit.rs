@@ -31,7 +31,7 @@ pub struct VersionCursor {
     pub sequence: u64,
 }
 
-/// A summary of byte ranges that should be contiguous.
+/// A summary of the byte ranges of a version's slices or parts, which should be contiguous.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Span {
     /// Number of ranges.

@@ -142,7 +142,7 @@ pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Se
 
 /// Decides which changes take effect. The placement must still name `from`, and `to` must not be
 /// removed. A new drive must hold no other fragment of the placement, and needs a reservation that
-/// is not doomed. That reservation is consumed here.
+/// is not marked for deletion. That reservation is consumed here.
 async fn decide(tx: &mut Tx<'_>, locked: &LockedPlacements, changes: &mut [Change]) -> Result<()> {
     let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
     let removed = drives::commands::removed_of(tx, targets).await?;
@@ -208,6 +208,7 @@ static LOST: ListSql = ListSql::new(
     "SELECT blob_id FROM lost_blobs WHERE blob_id {IN_LIST}",
 );
 
+/// Removes blobs from `lost_blobs` if the repair has made them readable again.
 async fn revive(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<()> {
     let (sql, blobs) = (LOST.text(tx.dialect()), blob_list(blobs)?);
     for row in tx.fetch(sql, values![&blobs]).await? {

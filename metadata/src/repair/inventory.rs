@@ -22,8 +22,8 @@ pub struct FoundFragment {
 /// its quarantine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassifyFragment {
-    /// The fragment. If its blob is unknown, the blob's id is condemned (barred from ever being
-    /// published), so the fragment must be older than the longest possible publish.
+    /// The fragment. If its blob is unknown, the blob's id is barred from ever being published. The
+    /// caller must therefore pass only fragments that are too old to belong to a running write.
     pub found: FoundFragment,
     /// The drive on which the caller has just seen an intact copy of the same fragment.
     pub seen_on: Option<DriveId>,
@@ -35,7 +35,7 @@ pub struct ClassifyFragment {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FragmentClass {
     /// The fragment belongs on this drive: it was published or moved there in the meantime, or its
-    /// sweep is running.
+    /// blob is being deleted.
     Placed,
     /// The blob is live, and its placement expects this fragment on another drive or names no
     /// drive. Nothing is recorded until the fragment has been seen on that other drive.

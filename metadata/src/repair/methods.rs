@@ -175,8 +175,8 @@ impl Metadata {
     }
 
     /// Like `check_stray`, for several strays of a drive whose mark was just read. The results are
-    /// in the same order. All strays are kept if this database has not issued the mark, so nothing
-    /// is deleted before a rollback is detected. Old copies may be deleted `sooner_ms` before their
+    /// in the same order. If this database has not issued that mark, the database may have been
+    /// rolled back, so all strays are kept. Old copies may be deleted `sooner_ms` before their
     /// grace period ends.
     #[boxed]
     pub async fn check_strays(

@@ -5,9 +5,10 @@
 //! rises with each new holder. A *fence* is the token that makes a command fail once its lease is
 //! lost.
 //!
-//! A task is posted, is claimed once, and ends when the holder collects it. The claiming process is
-//! fenced by both the holder's term of the lease and the task's row. Once either is gone, it can
-//! change nothing.
+//! The lease holder *posts* a task (a batch of work) to a table. One other process *claims* it,
+//! which reserves it for that process, and runs it. The task ends when the holder *collects* its
+//! outcome. The claiming process is fenced by both the lease's generation and the task's row. If
+//! the lease changes hands or the holder takes the task back, that process can change nothing more.
 
 mod methods;
 pub(crate) mod table;
@@ -27,7 +28,8 @@ pub struct ClaimedTask {
     pub jobs: String,
     /// The fence under which the work must run.
     pub fence: Fence,
-    /// A fence with only the holder's term, for work that stays safe after the task was taken back.
+    /// A fence that checks only the lease's generation and not the task's row. It is for work that
+    /// is still safe after the holder has taken the task back.
     pub term: Fence,
 }
 

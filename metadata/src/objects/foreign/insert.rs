@@ -39,7 +39,8 @@ pub(crate) enum Slot {
         sequence: u64,
         replaced: Option<Existing>,
     },
-    /// Is inserted below a version dated `since_ms`, without a row in the change log.
+    /// Is inserted as an older version, without a row in the change log. It counts as noncurrent
+    /// since `since_ms`, the date of the next newer version.
     Noncurrent { sequence: u64, since_ms: u64 },
 }
 
@@ -144,8 +145,8 @@ impl Apply for InsertForeign {
             }
             Arrival::Replica { origin } => {
                 let own = links::place::replica_origin(tx, bucket.id).await?;
-                // A version that returns to its origin is no replica, so later changes of its tags
-                // and lock are sent.
+                // A version that was first written in this bucket and now comes back is not marked
+                // as a replica. Later changes to its tags and lock are therefore still replicated.
                 content.attributes.provenance =
                     (*origin != own).then(|| Provenance::Replica(origin.as_str().into()));
                 if !is_marker {

@@ -137,7 +137,8 @@ impl<'c> Commit<'c> {
                 let change = self.change(tx, key, part_number);
                 match change.map_err(|cause| refused(key.writing.key, cause))? {
                     Some(change) => changes.push(change.after(cut)),
-                    // Locking the unknown key created a `heads` row for it.
+                    // The write deletes a key that does not exist. Locking that key created a row
+                    // in `heads`, so queue the row for clean-up.
                     None => {
                         statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))
                     }
@@ -162,8 +163,8 @@ impl<'c> Commit<'c> {
         let null = VersionId::null();
         let (mut reads, mut keys) = (Reads::new(), Vec::with_capacity(writes.len()));
         for write in writes {
-            // Lock a key that is only deleted too, even if it is unknown, because another group may
-            // be creating it.
+            // Lock every key, even an unknown one that this group only deletes, because another
+            // group may be creating it.
             let open = LockKey::new(&self.bucket.name, &write.key, Keys::All);
             let key = open.add_to(tx, &mut reads);
             let null = (self.bucket.versioning == Versioning::Suspended)
@@ -197,8 +198,9 @@ impl<'c> Commit<'c> {
             true => condition::check_delete(&write.condition, current.as_ref())?,
             false => condition::check(&write.condition, current.as_ref())?,
         }
-        // Versioning has changed since the client received the version id, which another write of
-        // the group may refer to.
+        // The client received the version id when it staged the write, and another write of the
+        // group may refer to that id. Fail if the bucket's versioning has changed since, because
+        // the version would get another id.
         if shown_version_id(bucket, &write.uid) != write.version_id {
             return Err(MetadataError::ChangedMeanwhile);
         }
@@ -257,6 +259,7 @@ impl<'c> Commit<'c> {
     }
 }
 
+/// Wraps an error with the key of the write that caused it.
 fn refused(key: &[u8], cause: MetadataError) -> MetadataError {
     MetadataError::GroupWrite {
         key: key.to_vec(),

@@ -64,7 +64,7 @@ pub(crate) struct Staged<C> {
 /// An open group that can accept another key. The group stays open until the transaction ends.
 pub(crate) struct Staging<'s> {
     pub(crate) bucket: Bucket,
-    /// The owner of the write's slices.
+    /// The id that owns the write's slices (its references to stored bytes).
     pub(crate) uid: Uuid,
     pub(crate) policies: Policies,
     group: &'s Uuid,
@@ -168,7 +168,8 @@ impl<'s> Staging<'s> {
             last_modified_ms: tx.now_ms(),
             checksum: None,
         };
-        // The bytes of a completed upload were counted with its parts.
+        // The bytes of a completed upload already count against the bucket's quota, since its parts
+        // were uploaded.
         let counted = if write.event == ChangeEvent::Complete {
             write.size
         } else {

@@ -1,12 +1,15 @@
-//! The staged writes of atomic groups. See [`crate::objects::groups`].
+//! Statements on the table `group_writes`, which holds the staged writes of atomic groups. See
+//! [`crate::objects::groups`].
 //!
 //! An atomic *group* is a set of writes that become visible together. Until its commit, the writes
-//! are *staged*: stored but invisible. A group is stored as a multipart upload, with one part per
-//! write.
+//! are *staged*: stored but invisible. A group is stored as a multipart upload, so its state is in
+//! the table `uploads`. Each write has a row in `group_writes`, and its bytes are one part of that
+//! upload.
 //!
 //! - A group has one write per key. A later write replaces the earlier one, so that clients can
 //!   retry.
-//! - Rows change only while the group is open, under its upload's shared lock.
+//! - A write is added or replaced only while the group is open (not yet committed, aborted or
+//!   expired), and only under the shared lock of the group's upload.
 
 use holdfast_metadata_macros::query;
 use uuid::Uuid;
@@ -81,9 +84,10 @@ pub(crate) async fn upsert(
     write: &GroupWrite,
     detail: &str,
 ) -> Result<u32> {
-    // The database allocates the numbers, so the group needs no lock. Part numbers have 32 bits.
-    // Two in one group collide only with 2^32 staged writes between them, and the commit would
-    // reject that group.
+    // `write_number` is a store-wide counter that the database allocates, so concurrent writes need
+    // no exclusive lock on the group. The part number is its low 32 bits. Two writes of one group
+    // get the same part number only if 2^32 writes were staged between them. One of them would then
+    // have no part, and the commit would reject the group (see `lost`).
     let row = tx
         .fetch_one(
             "INSERT INTO group_writes (group_id, key, uid, detail) VALUES ($1, $2, $3, $4) \
@@ -95,7 +99,8 @@ pub(crate) async fn upsert(
     row.ok_or(MetadataError::SourceChanged)?.small(0)
 }
 
-/// Selects the key of a write whose bytes are gone, for example with a forgotten region.
+/// Selects the key of one write of the group whose bytes are lost, if there is such a write. Either
+/// its part is missing, or its data was only in a region that was given up for good.
 pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
     Statement::new(
         "SELECT staged.key FROM group_writes AS staged WHERE staged.group_id = $1 \
@@ -106,7 +111,8 @@ pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Whether a group has pending copies to any region.
+/// Whether any of a group's bytes are *owed* to another region, which means that they still have to
+/// be copied there.
 pub(crate) async fn is_owed(tx: &mut Tx<'_>, bucket: BucketId, group: &Uuid) -> Result<bool> {
     let sql = "SELECT 1 FROM group_writes JOIN slices ON slices.owner = group_writes.uid \
                JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
@@ -114,7 +120,7 @@ pub(crate) async fn is_owed(tx: &mut Tx<'_>, bucket: BucketId, group: &Uuid) -> 
     tx.exists(sql, values![group, bucket.0]).await
 }
 
-/// Returns a bucket's group.
+/// Returns a group's state, its writes, and the regions that have all of its bytes.
 pub(crate) async fn group(tx: &mut Tx<'_>, bucket: &str, id: &Uuid) -> Result<Group> {
     let regions = Statement::new(
         concat!(
@@ -144,8 +150,10 @@ pub(crate) async fn group(tx: &mut Tx<'_>, bucket: &str, id: &Uuid) -> Result<Gr
     })
 }
 
-/// Removes up to `limit` writes of the groups among the first `limit` uploads that ended in `state`
-/// by `before_ms`.
+/// Deletes the `group_writes` rows of groups that ended long ago, and returns how many it deleted.
+///
+/// Only uploads that entered `state` at or before `before_ms` are considered. To bound the work,
+/// one call looks at the oldest `limit` of those uploads, and deletes at most `limit` rows.
 pub(crate) async fn forget(
     tx: &mut Tx<'_>,
     state: &str,

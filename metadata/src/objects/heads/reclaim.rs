@@ -17,14 +17,17 @@ use crate::model::Reclaimed;
 use crate::objects::heads::{self, Floor};
 use crate::sql::{Reads, Tx};
 
-/// Far longer than a statement may run (30 s), and than a clock is expected to go back.
+/// The wait between raising the floor and deleting heads. It is far longer than a statement may run
+/// (30 s), and than a clock is expected to go back.
 const WAIT_MS: u64 = 3_600_000;
 
-/// How much a round raises the floor. A key with more changes needs more rounds. At one round an
-/// hour, a sequence of 63 bits lasts for millions of years.
+/// How much a round raises the floor. A key whose sequence is further above the floor than this is
+/// deleted only after several rounds. At one round an hour, a sequence of 63 bits lasts for
+/// millions of years.
 const FLOOR_STEP: u64 = 1 << 24;
 
-/// Runs one step, on up to `limit` keys from the queue and up to `limit` keys from the backfill.
+/// Runs one step. It processes up to `limit` queued keys, and scans up to `limit` heads for keys
+/// that older releases deleted without queueing them.
 pub(crate) struct ReclaimHeads {
     pub(crate) limit: usize,
 }

@@ -11,8 +11,9 @@ use crate::objects::lookup::slices::{self, PackedSlice, placed_here};
 use crate::objects::lookup::versions;
 use crate::sql::{Tx, values};
 
-/// Selects a version and its slice. The slice covers the whole version, so its own bounds stand in
-/// for those of its neighbours.
+/// Selects a version and its slice. The slice reader expects the end of the previous slice and the
+/// start of the next one. This slice covers the whole version, so its own start and the version's
+/// size are selected instead.
 macro_rules! select_from {
     () => {
         concat!(

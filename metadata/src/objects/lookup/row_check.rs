@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, BucketId, Version, VersionId};
 
-/// The text of the JSON member up to its digits.
+/// The text that precedes the checksum's digits in the JSON.
 const MEMBER: &str = "\"row_check\":\"";
 /// Length of the member plus the closing brace of the JSON.
 const TAIL_LEN: usize = MEMBER.len() + 16 + "\"}".len();

@@ -23,7 +23,7 @@ use crate::regions::copying;
 use crate::regions::queries::region;
 use crate::sql::{Row, Statement, Tx, values};
 
-/// A slice with its blob still packed.
+/// A slice whose placement still has drive numbers in place of drive ids.
 pub(crate) struct PackedSlice {
     pub(crate) start: u64,
     pub(crate) len: u64,
@@ -164,8 +164,7 @@ pub(crate) async fn blobs_in_all_regions(
 
 /// Reads a slice from the columns that [`slices`] selects, as seen from `region`.
 ///
-/// # Errors
-/// `Lost` if its bytes were only in a forgotten region.
+/// # Errors `Lost` if its bytes were only in a region that was given up for good.
 pub(crate) async fn placed(
     tx: &mut Tx<'_>,
     row: &Row,

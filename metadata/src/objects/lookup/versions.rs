@@ -58,7 +58,8 @@ macro_rules! versions_after {
 }
 pub(crate) use versions_after;
 
-/// Like `versions_after!`, but also includes the versions that only history keeps.
+/// Like `versions_after!`, but also includes deleted and overwritten versions that are kept for the
+/// bucket's snapshots (`kept_versions`).
 macro_rules! stored_after {
     ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
         concat!(

@@ -1,4 +1,5 @@
-//! Shared bytes and the protection of their owners: see [`crate::objects::protection`].
+//! Methods that find and re-encode blobs with less redundancy than an object that shares them
+//! requires. See [`crate::objects::protection`].
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! A change of a locked key's versions, decided before any statement is sent.
+//! `KeyChange`: one change to the versions of a locked key. It is validated first, and then turned
+//! into SQL statements.
 //!
 //! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
 //! *sequence*). The *null version* is the one version of a key that is written without versioning.
@@ -42,13 +43,16 @@ pub(crate) enum Kind<'c> {
     ),
     /// Removes a version, if its lock allows that. The next newest becomes current.
     Remove(&'c Existing, Bypass, Logged<'c>),
-    /// An import removes its own outdated copy.
+    /// An import removes a version that it copied earlier and that the source no longer has in that
+    /// form.
     Retract(&'c Existing),
-    /// Deletes an unversioned object that so far exists only at an import's source.
+    /// A client deletes an unversioned object that an import has not copied yet. There is no row to
+    /// remove, so the delete is recorded to hide the source's object.
     Hide(Logged<'c>),
     /// Adds an imported version, or a replica beneath newer versions, at the head's sequence.
     Adopt(&'c NewVersion<'c>, Position<'c>),
-    /// A fork gets its own row for an object of its base.
+    /// A fork (a writable clone of another bucket) gets its own row for an object that it has so
+    /// far read from that bucket.
     Inherit(&'c NewVersion<'c>),
     /// Changes a version's attributes.
     Update(&'c Version, Edit<'c>),
@@ -56,7 +60,8 @@ pub(crate) enum Kind<'c> {
     Lock(&'c Existing, LockEdit, Logged<'c>),
     /// An import gives a version the lock that it has at the source.
     SourceLock(&'c Uuid, LockEdit),
-    /// Moves a version up to the head's sequence, so that a replica fits beneath it.
+    /// Gives a version the head's sequence, which frees a lower number for an older replica that
+    /// arrived late.
     Reorder(&'c Version),
 }
 
@@ -110,7 +115,8 @@ pub(crate) struct KeyChange<'c> {
     pub(super) writing: Writing<'c>,
     pub(super) kind: Kind<'c>,
     pub(super) cut: AfterCut,
-    /// The new attributes with the row's checksum. Empty if the kind writes none.
+    /// The new attributes as JSON, with the row's checksum appended. Empty if this kind of change
+    /// writes no attributes.
     pub(super) sealed: String,
     /// A [`RemovedLock`] as JSON.
     pub(super) removed_lock: Option<String>,
@@ -146,8 +152,9 @@ impl<'c> KeyChange<'c> {
             Kind::Write(new, before, _) => {
                 undo_log::check_admitted(bucket, new)?;
                 if let Some(old) = before.replaced(bucket) {
-                    // A noncurrent version does not become a fallback, because the previously
-                    // current version stays.
+                    // Only the current version becomes a fallback. If the replaced null version is
+                    // noncurrent, the lagging region still has the previously current version,
+                    // which is not removed.
                     if new.is_owed && old.is_current && !old.is_marker {
                         disposal = Disposal::Fallback;
                     }
@@ -163,7 +170,8 @@ impl<'c> KeyChange<'c> {
             Kind::Retract(old) => {
                 removed = Some(object_lock::release(tx, bucket, old, Bypass::No)?)
             }
-            // These add nothing to the history, so its limit does not apply.
+            // These kinds keep no old version for snapshots, so the limit on the bucket's history
+            // does not apply.
             Kind::Adopt(new, _) | Kind::Inherit(new) => sealed = new.sealed_attributes(&writing)?,
             Kind::Update(old, edit) => {
                 let mut new = old.attributes.clone();
@@ -197,8 +205,9 @@ impl<'c> KeyChange<'c> {
         })
     }
 
-    /// Orders the change after `cut` (a state of the bucket that a snapshot can name), for a
-    /// transaction that changes several keys.
+    /// Records the change as coming after `cut`, a state of the bucket that a snapshot can refer
+    /// to. A transaction that changes several keys passes the same cut for all of them, so that a
+    /// snapshot has all of its changes or none.
     pub(crate) fn after(self, cut: AfterCut) -> Self {
         Self { cut, ..self }
     }
@@ -214,9 +223,9 @@ impl<'c> KeyChange<'c> {
         Ok(changed)
     }
 
-    /// Like [`Self::run`], for a caller that checks the quota for several changes together. The
-    /// change must need no lifecycle read, so it must be a write, or a delete in an unversioned
-    /// bucket.
+    /// Like [`Self::run`], for a caller that checks the quota for several changes together. This
+    /// does not update lifecycle due times afterwards, so the change must be a write, or a delete
+    /// in an unversioned bucket.
     pub(crate) async fn send(&self, tx: &mut Tx<'_>, other_writes: Writes<'_>) -> Result<Counts> {
         let (Writing { bucket, key, .. }, mut writes) = (self.writing, other_writes);
         writes.extend(self.first_writes(tx));
@@ -235,18 +244,21 @@ impl<'c> KeyChange<'c> {
         Ok(changed)
     }
 
-    /// The statements of [`Self::send`] for [`Tx::fetch_in_turn`], without the bucket's totals.
+    /// Returns the statements of [`Self::send`], so that the caller can pass those of many changes
+    /// to [`Tx::fetch_in_turn`]. The caller updates the bucket's totals itself.
     pub(crate) fn in_turn(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
         assert!(self.dropped_now().is_none(), "the slices must be queued");
         [self.first_writes(tx), self.writes(tx), self.last_writes(tx)].concat()
     }
 
+    /// Returns the uid of the removed version, if this transaction frees its bytes.
     fn dropped_now(&self) -> Option<&Uuid> {
         let (version, disposal) = self.removed.as_ref()?;
         (*disposal == Disposal::Now).then_some(version.uid())
     }
 
-    /// The statements that read the old version's row or slices.
+    /// The statements that read the old version's row or slices, and so must run before those are
+    /// deleted.
     fn first_writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
         let mut writes = Vec::from_iter(self.undo_log());
         writes.extend(self.pending_copies(tx));

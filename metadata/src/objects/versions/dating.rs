@@ -40,7 +40,8 @@ pub(crate) async fn rules_of(
             values![bucket.id.0],
         )
         .await?;
-    // Without the bucket's lock, the rules may just have been removed or changed.
+    // If the caller does not hold the bucket's lock, the rules may have been removed or changed
+    // since the bucket was read. So they are cached under the generation in this row.
     row.map(|row| Ok(tx.rules().remember(row.number(0)?, row.json(1)?)))
         .transpose()
 }
@@ -119,7 +120,7 @@ impl LifecycleSchedule {
     }
 
     /// Updates the due time after a version was removed. The newest remaining version may have
-    /// become current, or be a lone delete marker.
+    /// become current, or be a delete marker with no older version left.
     pub(crate) async fn after_removal(
         &self,
         tx: &mut Tx<'_>,

@@ -10,8 +10,9 @@
 //!
 //! A version or part may have tens of thousands of references, and on SQLite every other write
 //! waits for the transaction that removes them. One transaction therefore removes at most
-//! [`ROWS_AT_ONCE`], and leaves the rest to the release queue (`release.rs`). The owner is then
-//! gone for clients and totals, while some of its blobs are still referenced.
+//! [`ROWS_AT_ONCE`], and leaves the rest to the *release queue* (`uploads/release.rs`), which a
+//! worker processes in small batches. Meanwhile the owner is invisible to clients and is not
+//! counted in the bucket's totals, but some of its blobs are still referenced.
 
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -66,15 +67,17 @@ pub(crate) enum Disposal {
     /// They become a part of an upload in the release queue. For transactions that remove many
     /// versions.
     Queued { upload: Uuid, part_number: u32 },
-    /// The version keeps them, as a fallback, until its successor has reached its regions.
+    /// The overwritten version keeps them until the new version has been copied to the other
+    /// regions.
     Fallback,
     /// The version keeps them until no snapshot or other past state of the bucket needs it.
     Kept,
 }
 
 impl Disposal {
-    /// Adjusts the disposal for a bucket with history. There the worker decides when bytes are
-    /// freed, also after a fallback ends.
+    /// Returns the disposal to use in `bucket`. If the bucket has history (snapshots), the bytes
+    /// are kept, and the history worker frees them later. A fallback stays a fallback, and passes
+    /// to the history when it ends.
     pub(super) fn within(self, bucket: &Bucket) -> Self {
         let is_kept = bucket.mode.has_history() && !mutant::active(Mutant::FreeSnapshotBytes);
         if is_kept && self != Self::Fallback {

@@ -82,20 +82,22 @@ impl KeyChange<'_> {
         }
     }
 
-    /// Records the key's visible object for snapshots, if it changes.
+    /// If the change affects the key's visible object, saves the old state in the undo log, from
+    /// which snapshots are read.
     pub(super) fn undo_log(&self) -> Option<Statement<'_>> {
         let gains_region = self.copies.as_ref().is_some_and(|it| !it.0.to.is_empty());
         let visible = match self.kind {
             Write(_, before, _) => before.current.and_then(|old| old.object_uid()),
             Remove(old, ..) if old.is_current => old.object_uid(),
             Update(old, Tags(..) | Acl(_)) if old.is_current => Some(&old.uid),
-            // That region's safe point must wait for the object.
+            // The new storage class sends the object to a further region. Log the change, so that
+            // the safe point of that region waits for the object.
             Update(old, Class(..)) if old.is_current && gains_region => Some(&old.uid),
             // The visible object stays the same.
             Remove(..) | Update(_, Tags(..) | Acl(_)) | Inherit(_) | Reorder(_) => return None,
             Adopt(_, Position::NoncurrentSince(_)) => return None,
-            // Snapshots have no locks. They share the blobs that a transition re-encodes, so they
-            // show its class.
+            // Snapshots don't record object locks. Nor do they keep the old storage class: a
+            // lifecycle transition re-encodes the blobs, which the snapshots share.
             Lock(..) | SourceLock(..) | Update(_, Class(..)) => return None,
             // An importing bucket has no history.
             Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
@@ -128,7 +130,8 @@ impl KeyChange<'_> {
                 let logged = internal(ChangeEvent::Transition);
                 (logged, &*old.version_id.0, old.size, &*old.etag)
             }
-            // The log needs the new sequence, but clients must not be notified twice.
+            // The log must record the version's new sequence. Clients were notified when the
+            // version was written, so this row triggers no notification.
             Reorder(old) => {
                 sql = insert_change!("0");
                 let logged = internal(match old.is_delete_marker {
@@ -139,8 +142,8 @@ impl KeyChange<'_> {
             }
             // The change happened in another store, and must not be sent back there.
             Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => return None,
-            // Clients saw the inherited object before. An ACL takes no sequence, because the
-            // content is unchanged.
+            // Neither changes an object's content: a fork's clients could already read the
+            // inherited object, and an ACL change is not logged as a change of the key.
             Inherit(_) | Update(_, Acl(_)) => return None,
         };
         let Writing { bucket, key, head } = self.writing;
@@ -164,7 +167,8 @@ impl KeyChange<'_> {
         Some(Statement::new(sql, values))
     }
 
-    /// Keeps an import from undoing a client's change.
+    /// While the bucket is being imported, records a client's delete or update, so that the import
+    /// does not undo it.
     pub(super) fn import_override(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
         let Writing { bucket, key, head } = self.writing;
         let deleted = |id| overrides::insert(bucket.id, key, id, head.last_modified_ms);
@@ -176,7 +180,8 @@ impl KeyChange<'_> {
             Hide(_) => Some(deleted("null")),
             Update(old, Tags(..) | Acl(_)) => Some(overrides::of_update(&old.uid, tx.now_ms())),
             Lock(old, ..) => Some(overrides::of_update(&old.uid, tx.now_ms())),
-            // The new version's sequence is above those of all imported versions.
+            // A client's write needs no record. Its sequence is above those of all imported
+            // versions, so the import can't replace it.
             Write(..) => None,
             // These are the import's own changes.
             Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => None,
@@ -191,16 +196,16 @@ impl KeyChange<'_> {
         match self.kind {
             Remove(old, ..) | Retract(old) => (!old.is_current && tx.has_regions())
                 .then(|| copying::table::pass_age_to_next_version(bucket.id, key, &old.uid)),
-            // The command that attaches the slices queues their copies: only it knows where the
-            // bytes are.
+            // For a new version, the calling command queues the copies, because only that command
+            // knows which regions already have the bytes.
             Write(..) | Adopt(..) | Inherit(_) => None,
             // The bytes stay. For updates, see `further_copies`.
             Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => None,
         }
     }
 
-    /// Ends the null version's fallbacks if they would bring back a deleted object or hide a newer
-    /// one.
+    /// Marks the key's fallbacks as no longer needed. Otherwise a recovery from the loss of a
+    /// region could bring back a deleted object, or prefer a fallback to a newer version.
     pub(super) fn end_fallbacks(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
         let Writing { bucket, key, .. } = self.writing;
         let ends = match self.kind {
@@ -235,7 +240,8 @@ impl KeyChange<'_> {
     pub(super) const fn is_limited_by_quota(&self) -> bool {
         match self.kind {
             Write(..) | Adopt(..) => true,
-            // Inheriting precedes every change of the key, so a refusal would block deletes too.
+            // A fork inherits an object before any change to its key, even a delete. A quota error
+            // here would keep the client from freeing space.
             Inherit(_) => false,
             // These add nothing.
             Remove(..) | Retract(_) | Hide(_) | Reorder(_) => false,
@@ -261,7 +267,8 @@ impl KeyChange<'_> {
                 due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
                 tx.fetch_in_turn(&due).await.map(drop)
             }
-            // The end of an import sets the due times of all versions. A fork has no rules.
+            // The end of an import sets the due times of all versions. A fork has no lifecycle
+            // rules.
             Adopt(..) | Retract(_) | Hide(_) | Update(_, SourceTags(..)) | Inherit(_) => Ok(()),
             // A write's own statements set the due times. The lifecycle worker sets that of a
             // version that it transitions.
@@ -272,8 +279,9 @@ impl KeyChange<'_> {
     }
 }
 
-/// Returns copies for the regions that select a version only with its `new` attributes. No region
-/// loses a stored or pending copy.
+/// Returns the copies that become necessary when a version's attributes change to `new`. These go
+/// to the regions whose filters match the new attributes but not the old ones. Regions that no
+/// longer match keep their stored or pending copies.
 pub(super) fn further_copies(
     bucket: &Bucket,
     old: &Version,
@@ -284,8 +292,8 @@ pub(super) fn further_copies(
         Tags(_, policies, _) => (policies, Some(old.last_modified_ms), CopyPriority::Written),
         // An imported version counts as a new write, whatever its date.
         SourceTags(_, policies) => (policies, None, CopyPriority::Written),
-        // Use backfill priority, because a day's transitions come at once and must not delay the
-        // copies of new writes.
+        // Use backfill priority, because all lifecycle transitions of a day become due at the same
+        // time, and must not delay the copies of new writes.
         Class(_, policies) => (policies, Some(old.last_modified_ms), CopyPriority::Older),
         // No filter selects by ACL.
         Acl(_) => return None,

@@ -1,4 +1,4 @@
-//! The only writes of the tables `versions`, `slices` and `object_parts`.
+//! This module contains all writes to the tables `versions`, `slices` and `object_parts`.
 //!
 //! A *slice* is a version's or part's reference to a byte range of a blob.
 //!

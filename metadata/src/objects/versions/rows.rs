@@ -9,8 +9,8 @@ use crate::objects::versions::LockEdit;
 use crate::objects::versions::write::{NewVersion, Writing};
 use crate::sql::{Statement, values};
 
-/// Inserts a current version, once no other version of its key is current. `attributes` has the
-/// row's checksum.
+/// Inserts the key's current version. Earlier statements must have removed the previous current
+/// version or made it noncurrent. `attributes` includes the row's checksum.
 pub(super) fn insert<'w>(
     version: &'w NewVersion<'w>,
     writing: &Writing<'w>,

@@ -62,7 +62,8 @@ macro_rules! delete_last {
 /// Inserts garbage rows for the owner's last `limit` slices, removes those slices, and removes its
 /// last `limit` parts.
 pub(super) fn remove_last(owner: &Uuid, limit: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
-    // The previous step may have inserted a row for the same blob in the same millisecond.
+    // A conflict is possible: an earlier call for this owner may have inserted a row for the same
+    // blob in the same millisecond.
     let garbage = Statement::new(
         "INSERT INTO garbage (not_before_ms, blob_id, owner) \
          SELECT DISTINCT $2, blob_id, owner FROM slices WHERE owner = $1 AND start >= COALESCE(\
@@ -127,7 +128,8 @@ pub(crate) fn take_references<'s>(
     )
 }
 
-/// Records the parts of an upload as those of `to`, and moves their slices there.
+/// Completes an upload as the version `to`: copies the upload's parts to `object_parts`, and makes
+/// `to` the owner of their slices.
 pub(crate) fn join_parts<'w>(upload: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
     [
         "INSERT INTO object_parts (owner, part_number, start, size, checksum, default_checksum, etag) \

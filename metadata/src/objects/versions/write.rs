@@ -33,7 +33,8 @@ pub(crate) struct Head {
     pub(crate) transaction_id: u64,
     /// The time of the change. An imported or replicated version has a different Last-Modified.
     pub(super) changed_ms: u64,
-    /// See [`crate::objects::write_order`].
+    /// Whether this write stalled, and a later request has changed the key meanwhile. See
+    /// [`crate::objects::write_order`].
     pub(super) is_overtaken: bool,
 }
 

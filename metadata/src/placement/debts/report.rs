@@ -12,7 +12,8 @@ use crate::sql::Tx;
 
 /// Records each debt whose blob is live and whose placement still matches the report. A fragment
 /// that has moved since needs no repair. The blob and its placement stay locked until the debt is
-/// inserted, because otherwise the sweep could miss it and leave it behind.
+/// inserted, because otherwise the blob could be deleted in between, and the debt would stay
+/// forever.
 #[boxed]
 impl Apply for ReportDebts {
     type Outcome = ();

@@ -23,7 +23,8 @@ pub(crate) struct CurrentPlacement {
 pub(crate) struct Placed {
     pub(crate) len: u64,
     pub(crate) placement: PackedPlacement,
-    /// In the order of their indices, each with the number of the drive that it was meant for.
+    /// The placement's debts, ordered by fragment index, each with the number of the drive that it
+    /// was meant for.
     pub(crate) debts: Vec<(FragmentDebt, u32)>,
 }
 

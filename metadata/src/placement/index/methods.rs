@@ -30,8 +30,8 @@ const UPDATE_POSTGRES: usize = 4000;
 /// Number of sets that are interleaved in a walk over members.
 const SETS_AT_ONCE: usize = 16;
 
-/// A blob's sort position in a page of members: its set's rank in the page, and its index in that
-/// set.
+/// A blob's sort position in a page of members: the position of its set's rank among the ranks in
+/// the page, and its index in that set. Sorting by this interleaves the sets of one rank.
 type MemberOrder = (usize, usize);
 
 /// The placement index.
@@ -52,8 +52,9 @@ impl Metadata {
         self.run(UpdateIndex { limit, floor }).await
     }
 
-    /// Returns the last blob that the index's backfill has added, or `None` once the backfill is
-    /// complete. Until then, walks read all placements.
+    /// Reports the progress of the *backfill*, which indexes the blobs that are older than the
+    /// index. Returns the last blob that it has added, or `None` once it is complete. Until then,
+    /// walks read all placements.
     #[boxed]
     pub async fn placement_index_built_up_to(&self) -> Result<Option<BlobId>> {
         Ok(self.index_state().await?.backfill_after)
@@ -79,7 +80,8 @@ impl Metadata {
                 }
                 Stage::End => Stage::End,
             };
-            // A stage that continues has read a full page.
+            // If the stage is still the same, it has just read a full page. Return what has been
+            // collected.
             if std::mem::discriminant(&before) == std::mem::discriminant(&walk.stage) {
                 return Ok(std::mem::take(&mut walk.ready));
             }
@@ -170,7 +172,8 @@ impl Metadata {
             _ => Stage::End,
         };
         for mut row in rows {
-            // In a set that was updated since, the queued blobs may have been subtracted already.
+            // Subtract only if the set is unchanged since the walk began. Otherwise an update of
+            // the index may have subtracted the queued blobs already.
             if let Some((blobs, bytes)) = walk.stale.get(&row.position.1)
                 && row.changed_in <= walk.updates
             {
@@ -363,7 +366,8 @@ impl Metadata {
             let max_rows = 2 * (limit + run);
             let members = run_query!(self.reader, read::members_of_several(&ids, max_rows))?;
             if members.len() == max_rows {
-                // One of the small sets has grown, so each is paged separately.
+                // The result hit the row limit, so one of these sets has grown since it was
+                // counted. Put the sets back, marked as large, so that each is paged separately.
                 for (_, _, mut chosen) in small.into_iter().rev() {
                     chosen.set.blobs = u64::MAX;
                     walk.sets.push_front(chosen);

@@ -2,8 +2,9 @@
 //!
 //! Live placements form a *placement set* if they have the same layout, the same drives in any
 //! order, and debts (pending repairs) on the same drives. The index stores the counters and the
-//! members of each set. Writes choose among a bounded number of drive tuples, so the number of sets
-//! depends on the number of drives (ADR 17).
+//! members of each set. Writes choose among a bounded number of drive combinations, so the number
+//! of sets depends on the number of drives and not on the number of blobs (ADR 17). A *walk* is a
+//! paged iteration over sets, or over their members.
 //!
 //! - **The index is derived data.** Triggers queue each blob whose placement, debts or state
 //!   changes. `update.rs` dequeues blobs and updates their index rows from the tables, which is
@@ -32,7 +33,7 @@ pub struct PlacementSet {
     /// A representative with the layout, drives and mean length of the members. Its drive order, id
     /// and generation are meaningless.
     pub sample: BlobLocation,
-    /// Bit n is set if the fragments on the sample's drive n have a debt.
+    /// Bit n is set if the members' fragments on the nth drive of `sample` have a debt.
     pub damaged: u64,
     /// The number of members.
     pub blobs: u64,

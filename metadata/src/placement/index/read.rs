@@ -84,6 +84,7 @@ pub(crate) struct SetRow {
     pub(crate) blobs: u64,
     pub(crate) bytes: u64,
     pub(crate) oldest_ms: u64,
+    /// The value of the index's update counter when the set last changed.
     pub(crate) changed_in: u64,
 }
 
@@ -155,8 +156,8 @@ macro_rules! sets_on_drives {
 }
 static ON_DRIVES_SQLITE: ListSql = sets_on_drives!("instr(drives, number) > 0");
 /// Matches drive numbers only at 4-byte boundaries. Otherwise the bytes of drive 256 would match
-/// every set of drive 1. Pages of such false matches would keep the walk over an empty drive from
-/// being complete while the index is being updated.
+/// every set of drive 1. Such false matches could fill several pages. A walk of several pages
+/// proves nothing if the index changes meanwhile, so it could never show that a drive is empty.
 static ON_DRIVES_POSTGRES: ListSql = sets_on_drives!(
     "position(number IN drives) > 0 AND (SELECT bool_or(substr(drives, byte, 4) = number) \
      FROM generate_series(1, length(drives), 4) AS byte)"
@@ -212,8 +213,8 @@ pub(crate) async fn members(
     after: Option<BlobId>,
     limit: usize,
 ) -> Result<Vec<BlobId>> {
-    // The row comparison keeps the planner from walking the primary key, which is in the same
-    // order.
+    // With `set_id = $1`, the planner might scan the primary key, which is also ordered by blob id.
+    // The row comparison makes it use the index on the set.
     let sql = "SELECT blob_id FROM set_members WHERE (set_id, blob_id) > ($1, $2) AND set_id <= $1 \
                ORDER BY set_id, blob_id LIMIT $3";
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());

@@ -26,8 +26,9 @@ use crate::sql::{ListSql, Row, Tx, list, values};
 /// The `layout` value of the set that collects unreadable placements.
 const UNREADABLE: &str = "?";
 
-/// Urgency of sets with too few fragments to rebuild. Only another region can repair them, so they
-/// sort last.
+/// A set's *urgency* is the number of further fragments that its members can lose, and repair takes
+/// the lowest first. This value is for sets with too few fragments to rebuild. Only another region
+/// can repair them, so they sort last.
 const BEYOND_PARITY: i64 = 1000;
 
 /// Indexes up to `limit` blobs, and returns whether more are pending.

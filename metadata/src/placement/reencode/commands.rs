@@ -73,7 +73,8 @@ impl Apply for BeginMove {
 impl Apply for SwitchPlacement {
     type Outcome = SwitchOutcome;
 
-    /// Refuses with the error `SourceChanged`, so that all earlier statements are rolled back.
+    /// If the switch is not possible, this returns the error `SourceChanged` and not
+    /// `SwitchOutcome::Not`, so that the statements it has already run are rolled back.
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<SwitchOutcome> {
         let region = &self.to.region;
         let current = locked_placement(tx, &self.blob, region).await?;
@@ -100,8 +101,8 @@ impl Apply for SwitchPlacement {
 }
 
 impl SwitchPlacement {
-    /// Takes the reservations of the new fragments. Each must still be reserved, because a doomed
-    /// fragment is about to be deleted.
+    /// Deletes the stray rows that reserved the new fragments' drives. Fails if one of them is
+    /// missing or already marked for deletion, because that fragment may be deleted at any moment.
     async fn take_reservations(&self, tx: &mut Tx<'_>) -> Result<()> {
         let packed = tx.drives().pack(&self.to.drives)?;
         for (index, number) in numbers(&packed).filter(|(_, number)| *number != 0) {

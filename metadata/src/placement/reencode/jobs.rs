@@ -20,8 +20,7 @@ use crate::sql::{Tx, Value, values};
 
 /// Begins a re-encode of a bucket's objects whose keys begin with `prefix`.
 ///
-/// # Errors
-/// `NoSuchBucket`; `Exists` while the bucket has an open one.
+/// # Errors `NoSuchBucket`; `Exists` while the bucket has a running or paused re-encode.
 #[command]
 pub async fn start_reencode(
     tx: &mut Tx<'_>,
@@ -118,7 +117,8 @@ pub(crate) async fn take_job(
              AND first_region_done = 0 \
              AND (lease_until_ms <= $1 OR lease_until_ms > $3 OR lease_holder = $2) \
              ORDER BY job_number LIMIT 1 FOR UPDATE",
-            // A lease that ends later than this was granted before the database's clock went back.
+            // A lease that ends after `$3` must have been granted before the database's clock went
+            // back, so it counts as expired.
             values![now_ms, &holder, until_ms.saturating_add(lease_ms)],
         )
         .await?;
@@ -187,6 +187,8 @@ impl Apply for SaveJob {
 }
 
 impl SaveJob {
+    /// Returns the job's state as this worker's region sees it: `Done` once the region has
+    /// finished, even if other regions have not.
     const fn in_own_region(&self, of_job: JobState) -> JobState {
         if self.done && of_job.is_open() {
             JobState::Done

@@ -3,16 +3,17 @@
 //! A blob's *owners* are the versions and parts that refer to it. They can be in different storage
 //! classes, and the *hottest* (the one meant for the most frequent reads) decides the layout.
 //!
-//! - **A transaction that changes a blob's owners or their classes adds a row**: a transition, a
-//!   copy into another class or policy, a rename across a policy's rule, or a sweep that finds a
-//!   dropped blob still in use. Each region that has the blob or a pending copy of it gets a row.
+//! - **A transaction that changes a blob's owners or their classes adds a row**: a lifecycle
+//!   transition, a copy into another class or policy, a rename to a key that the policy stores
+//!   differently, or a sweep that finds a deleted object's blob still in use. Each region that has
+//!   the blob or a pending copy of it gets a row.
 //! - **A row names no layout.** The region's re-encode worker reads the owners and policies
 //!   afterwards. An extra row is therefore harmless, and processing a blob's last row leaves it
 //!   with the right layout.
 //! - **A row may name an owner** that needs more [protection](crate::objects::protection). That
 //!   owner may not refer to the blob yet.
-//! - Requests only append. A change during a check adds a new row, which completing that check does
-//!   not remove.
+//! - Requests only add rows, and completing a check removes only its own row. A change that happens
+//!   during a check therefore causes another check.
 
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
@@ -86,8 +87,9 @@ pub(crate) fn check_version(version: &Uuid) -> Statement<'_> {
     Statement::new(check_slices!("slices.owner = $1", "true"), values![version])
 }
 
-/// Queues the blobs of a version that is copied into a bucket with another policy. A re-encode that
-/// has not seen the copy may be about to weaken them.
+/// Queues the blobs of a version that is copied into a bucket with another policy. A running
+/// re-encode that does not know of the copy may be about to give the blobs less redundancy than the
+/// copy needs.
 pub(crate) fn check_copied<'v>(version: &'v Uuid, to: &'v Bucket) -> Statement<'v> {
     let sql = check_slices!("slices.owner = $1", has_other_policy!("$2"));
     Statement::new(sql, values![version, &to.policy])
@@ -106,8 +108,9 @@ pub(crate) fn for_owner<'v>(
     )
 }
 
-/// Queues blobs that have lost an owner, possibly their hottest. A blob can only get colder if all
-/// remaining owners have a class, so testing one of them is enough.
+/// Queues blobs that have lost an owner, possibly their hottest. An owner without a storage class
+/// is `STANDARD`, and keeps the blob hot. So the query looks at one remaining owner, and skips the
+/// blob if that owner has no class.
 pub(crate) static CHECK_AFTER_DROP: ListSql = ListSql::new(
     BLOB,
     concat!(

@@ -202,8 +202,9 @@ macro_rules! walk {
     };
 }
 
-/// Returns a page of the blobs of versions. A version that moves into history between the two walks
-/// is found by both.
+/// Returns a page of the blobs of versions. It reads the live versions first, and then those kept
+/// for snapshots. A version that moves from the first table to the second in between is found
+/// twice, and is returned once.
 async fn versions(
     tx: &mut Tx<'_>,
     region: &Region,

@@ -90,8 +90,8 @@ pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<Strin
     row.map_or(Ok(None), |row| row.optional_text(0))
 }
 
-/// Ends the multi-region jobs that every region with drives has finished. A forgotten region has no
-/// drives.
+/// Ends the multi-region jobs that every region with drives has finished. A region that was given
+/// up has no drives, so no job waits for it.
 pub(crate) async fn end_finished_jobs(tx: &mut Tx<'_>) -> Result<()> {
     /// Marks a job as done if no region with drives has unfinished work on it.
     macro_rules! end {

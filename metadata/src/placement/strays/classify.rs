@@ -29,8 +29,9 @@ impl Apply for ClassifyFragment {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<FragmentClass> {
         let found = &self.found;
         if horizon::reconcile_pending(tx).await?.is_some() {
-            // The fragment may belong to an object that is newer than the backup, so an operator
-            // must decide first.
+            // The metadata was restored from a backup, and the fragment may belong to an object
+            // that was written after that backup. Record nothing until an operator has confirmed
+            // the restore.
             return Ok(FragmentClass::Surplus { elsewhere: None });
         }
         let fragment = &found.fragment;
@@ -62,8 +63,8 @@ impl Apply for ClassifyFragment {
                         MetadataError::Corrupt(format!("there is no drive number {number}"))
                     })?,
                 };
-                // A live blob's fragment is treated as a stray only if it was seen on the drive
-                // that the placement names.
+                // This may be the only copy of a live blob's fragment. It becomes a stray only if
+                // the caller has just seen another copy on the drive that the placement names.
                 if elsewhere.is_none() || elsewhere != self.seen_on {
                     return Ok(FragmentClass::Surplus { elsewhere });
                 }

@@ -5,8 +5,8 @@
 //! drive and the database record, to detect that either was rolled back.
 //!
 //! A stray is marked as *doomed* (irrevocably to be deleted) under its blob's lock before it is
-//! deleted, so that a repair and a sweep cannot both claim it. Each command takes a batch of one
-//! drive's strays and sends the same few statements for any batch size.
+//! deleted, so that a repair cannot start using a fragment that the sweep is deleting. Each command
+//! takes a batch of one drive's strays and sends the same few statements for any batch size.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,8 @@ use crate::placement::{blobs, debts, strays};
 use crate::repair::StrayDecision;
 use crate::sql::Tx;
 
-/// Decides which of these strays may be deleted from a drive that has this mark.
+/// Decides which of these strays may be deleted from a drive. `mark` is the drive's current mark.
+/// If this database did not issue it, all strays are kept.
 pub(crate) struct CheckStrays {
     pub(crate) drive: DriveId,
     pub(crate) mark: Option<Mark>,
@@ -75,13 +76,14 @@ impl CheckStrays {
         let is_decidable = |it: &&FragmentId| !damaged.contains(&it.blob);
         for fragment in self.fragments.iter().filter(is_decidable) {
             let is_live = locked.is_live(fragment.blob);
-            // An id whose row has expired is condemned again, so that it cannot be published now.
+            // The blob id has no row, because its old row has expired. Insert it again as
+            // `condemned`, so that no write can publish it while its fragments are deleted.
             if is_live.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {
                 continue;
             }
-            // No fragment of a past generation or of a blob that is not live is needed. A stray is
-            // recorded only for a blob that was published or condemned, and a dead or condemned id
-            // never becomes live.
+            // `drives` is `None` if the generation was replaced or the blob is not live, and such a
+            // fragment will never join a placement. A stray is recorded only for a blob that was
+            // published or condemned, and a dead or condemned id never becomes live.
             let drives = locked.drives(fragment.blob, &fragment.region, fragment.generation);
             if let Some(home) = drives.and_then(|drives| number_at(drives, fragment.index)) {
                 if home == number {

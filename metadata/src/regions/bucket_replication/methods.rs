@@ -51,7 +51,8 @@ impl Metadata {
         self.bucket_setting(bucket, DOCUMENT).await
     }
 
-    /// Whether any policy, replication rule or pending snapshot names this region.
+    /// Whether any policy, replication rule or unfinished snapshot copy sends objects to this
+    /// handle's region.
     #[boxed]
     pub async fn is_destination(&self) -> Result<bool> {
         if self
@@ -84,7 +85,8 @@ impl Metadata {
         let is_waived = !matches!(outage, Outage::Stop);
         run_command!(self, set_outage(bucket, region, outage))?;
         if is_waived {
-            // A PUT with an earlier context would still wait for the region, and fail.
+            // Gateways cache bucket settings. Wait until those caches have expired, because a PUT
+            // with the old settings would still wait for the region, and fail.
             self.outlast_cached_contexts().await;
         }
         Ok(())

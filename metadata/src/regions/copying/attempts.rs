@@ -67,8 +67,9 @@ impl<'r> Batch<'r> {
             "SELECT MAX(last_generation) FROM demand_totals WHERE region = $1 GROUP BY region",
             values![region.as_str()],
         ));
-        // Last, because `drives/commands.rs` needs the transaction to have an id by then. Locking a
-        // row gives it one.
+        // Read the removed drives last, after a row lock has given this transaction an id. The scan
+        // that follows a drive's removal waits only for transactions that have an id (see
+        // `cluster/drives/commands.rs`).
         let removed = reads.add(Statement::new(
             "SELECT drive_number FROM drives WHERE duty = 'removed'",
             values![],
@@ -127,9 +128,13 @@ impl<'r> Batch<'r> {
             .ok_or(MetadataError::NotFound("blob"))
     }
 
-    /// Builds the statements that end the pending copies of `blobs` for all buckets. `listed` is
-    /// their [`blob_list`]. The statements must run in order. A bucket's pending copy that commits
-    /// between the last two is kept, so that the copy on demand is promoted later.
+    /// Builds the statements that remove the pending copies of `blobs` for all buckets. `listed` is
+    /// their [`blob_list`].
+    ///
+    /// The statements must run in order: they record missed deadlines, promote copies on demand to
+    /// full copies, and delete the pending rows. Another transaction may queue a copy for a bucket
+    /// between the last two steps. That row is not deleted, so that the worker promotes the copy on
+    /// demand later.
     pub(crate) fn end_pending<'v>(
         &'v self,
         tx: &Tx<'_>,
@@ -139,8 +144,8 @@ impl<'r> Batch<'r> {
         if blobs.is_empty() {
             return Vec::new();
         }
-        // The minutes missed by a bucket's earliest deadline include those missed by its later
-        // deadlines.
+        // Record only each bucket's earliest missed deadline. The minutes from then until now
+        // include those of all its later deadlines.
         let mut earliest = BTreeMap::new();
         for blob in blobs {
             for &(bucket, due_ms) in &self.blobs[blob].overdue {
@@ -177,8 +182,8 @@ static LOCK: ListSql = ListSql::new(
     "SELECT blob_id, state FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
 );
 
-// In this file, `|| ''` keeps the planner from using the region as an index condition: it would
-// read all of its rows.
+// In this file, `|| ''` keeps the planner from using the region as an index condition. With that
+// index, it would read all rows of the region.
 static PLACEMENTS: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id FROM placements WHERE blob_id {IN_LIST} AND region || '' = $2",
@@ -190,8 +195,8 @@ static PENDING: ListSql = ListSql::new(
      WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
 
-/// `OFFSET 0` forces one probe for each blob and drive. The statistics usually say that the table
-/// is empty.
+/// `OFFSET 0` forces one probe for each blob and drive. Otherwise the planner would scan `strays`,
+/// because its statistics usually say that the table is empty.
 static STRAYS: ListSql = ListSql::new(
     BLOB,
     "SELECT found.* FROM drives, listed, LATERAL (SELECT blob_id, generation, fragment_index, drive_number, doomed \
@@ -248,6 +253,7 @@ pub(crate) static INSERT_PLACEMENTS: ListSql = ListSql::new(
      SELECT listed.*, $2, 0 FROM listed",
 );
 
-/// Clears the blobs' lost state. The source region may have been forgotten during the copy.
+/// Removes the blobs from `lost_blobs`. They are listed there if an operator gave up the source
+/// region while they were being copied.
 pub(crate) static CLEAR_LOST: ListSql =
     ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");

@@ -102,7 +102,8 @@ impl BeginCopies {
         let begun = begun.collect::<Result<Vec<_>>>()?;
         let mut writes = batch.end_pending(tx, &needless, &ended);
         for blob in retried {
-            // The fragments of earlier attempts need not wait until their reservations expire.
+            // Let the fragments of earlier attempts be deleted now, instead of when their
+            // reservations expire.
             writes.push(strays::expire_later_generations(
                 tx,
                 blob,
@@ -164,7 +165,8 @@ impl SettleCopies {
             let (generation, packed) = (to.generation, tx.drives().pack(&to.drives)?);
             let written = || numbers(&packed).filter(|(_, drive)| *drive != 0);
             let is_reserved = |(index, drive)| {
-                // A doomed stray is about to be deleted, so it is no reservation.
+                // A stray that is already marked for deletion (`is_doomed`) does not count as a
+                // reservation.
                 let stray = StrayRow {
                     generation,
                     index,

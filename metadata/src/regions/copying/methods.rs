@@ -1,7 +1,12 @@
-//! The queries and commands of a region's copy worker, and its bandwidth limits.
+//! The methods with which a region's copy worker fetches blobs from other regions.
 //!
-//! The worker reads pending (*owed*) copies, *begins* them by reserving drives, writes the
-//! fragments, and *settles* them by recording where they are. See [`crate::regions`].
+//! A *pending copy* is a blob that this region should have but does not have yet. It is a row of
+//! the table `owed_copies`. Pending copies wait in *queues*, one for each bucket and priority. The
+//! worker reads the queues, reserves drives (`begin_copies`), writes the fragments, and records
+//! where they are (`settle_copies`). See [`crate::regions`].
+//!
+//! Queries start reading a queue at its *floor*, a time before which it has no rows. This spares
+//! PostgreSQL from scanning the deleted rows at the front of the index.
 
 use holdfast_macros::boxed;
 
@@ -17,7 +22,8 @@ use crate::regions::{BeginCopy, SettleCopy};
 /// Copies between regions. All of these methods fail with `Unavailable` or `Database` if the
 /// database cannot be queried.
 impl Metadata {
-    /// Returns the lists that have pending copies to this region.
+    /// Returns this region's queues that are not empty, and moves the floor towards their oldest
+    /// row.
     #[boxed]
     pub async fn copy_queues(&self) -> Result<Vec<CopyQueueId>> {
         let floor = self.time_floors().owed_copies;
@@ -30,8 +36,8 @@ impl Metadata {
         Ok(lists)
     }
 
-    /// Returns up to `limit` pending blobs for each page. Takes one round trip, and another for the
-    /// owners of shared blobs.
+    /// Returns up to `limit` pending copies for each requested page of a queue. Takes one round
+    /// trip, and another for the owners of shared blobs.
     #[boxed]
     pub async fn owed_copies(
         &self,
@@ -47,8 +53,9 @@ impl Metadata {
         Ok(unpacked)
     }
 
-    /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for,
-    /// oldest first.
+    /// Returns up to `limit` of the pending copies that hold back a bucket's safe point, oldest
+    /// first. The *safe point* is the newest snapshot of the bucket of which this region has every
+    /// object. It can advance once these blobs have arrived.
     #[boxed]
     pub async fn pending_for_next_safe_point(
         &self,
@@ -60,6 +67,8 @@ impl Metadata {
         self.unpack_queued_copies(page).await
     }
 
+    /// Fills in each copy's `places` (where other regions store the blob), by translating the drive
+    /// numbers in the stored placements to drive ids.
     async fn unpack_queued_copies(
         &self,
         mut page: Vec<queries::PackedQueuedCopy>,
@@ -67,7 +76,7 @@ impl Metadata {
         for (copy, placements) in &mut page {
             for placement in &*placements {
                 match self.named(|numbers| unpack_blob(numbers, placement)).await {
-                    // One damaged row must not hold up the other blobs.
+                    // Skip a corrupt placement, so that it does not block the other copies.
                     Err(MetadataError::Corrupt(_)) => {}
                     placement => copy.places.push(placement?),
                 }
@@ -86,8 +95,9 @@ impl Metadata {
         self.run(BeginCopies(copies)).await
     }
 
-    /// Records each copy as its blob's placement in its region, in one transaction. Skips blobs
-    /// that already have a placement there or were deleted.
+    /// Commits finished copies in one transaction. For each, it creates the blob's placement (the
+    /// list of drives that hold its fragments in the region), and removes the pending copy. Skips
+    /// blobs that already have a placement there or were deleted.
     ///
     /// # Errors
     /// The change may have been committed despite an error.

@@ -4,7 +4,7 @@
 //! bucket has one queue per priority (the column `turn`). A queue's *floor* is a position below
 //! which it has no live rows, so that PostgreSQL need not scan its deleted rows. A *packed*
 //! placement lists its drives by their 4-byte numbers, as stored in its row. A *safe point* is the
-//! newest cut of a bucket whose objects have all reached a region.
+//! newest snapshot of a bucket whose objects have all reached a region.
 
 use std::collections::BTreeSet;
 
@@ -82,8 +82,9 @@ macro_rules! pending_copy_rows {
     };
 }
 
-/// Returns the queues that have rows from `floor` on. Also returns the time of the first row to
-/// which a floor applies, or the current time if there is none.
+/// Returns the queues that have rows at or after `floor`. Also returns the time of the oldest row,
+/// or the current time if there is none, so that the caller can raise the floor. The floor does not
+/// apply to the priority `Awaited`, so that priority is left out of this time.
 pub(crate) async fn lists(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -108,8 +109,9 @@ pub(crate) async fn lists(
              FROM owing WHERE owing.bucket_id IS NOT NULL) ",
             first_rows!()
         ),
-        // The skip scan would read the deleted rows. Copies on demand use bucket 0, and parts of
-        // open uploads their bucket's negated id.
+        // Skipping through the index would read the deleted rows below the floor, so probe every
+        // possible queue instead. Besides the bucket ids, these are the negated ids (for parts of
+        // open uploads) and 0 (for cached copies).
         _ => concat!(
             "WITH owing (bucket_id) AS (SELECT bucket_id FROM buckets UNION ALL SELECT -bucket_id FROM buckets \
              UNION ALL SELECT 0), lists AS MATERIALIZED (",
@@ -153,7 +155,8 @@ pub(crate) async fn for_next_point(
     bucket: BucketId,
     limit: usize,
 ) -> Result<Vec<PackedQueuedCopy>> {
-    // The expressions keep the planner from reading the bucket's whole backlog.
+    // `|| ''` and `+ 0` keep the planner from using the queue's index, with which it would read the
+    // bucket's whole backlog.
     static OWED: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
         pending_copy_rows!(
@@ -167,7 +170,8 @@ pub(crate) async fn for_next_point(
     let Some(awaited) = awaited::objects(tx, bucket, region).await? else {
         return Ok(Vec::new());
     };
-    // A backfill can take days, and must not hold up new writes.
+    // If the safe point waits for the whole bucket, leave out the copies of existing objects (the
+    // backfill). Those can take days, and must not go ahead of new writes.
     let last_priority = match awaited.is_whole_bucket {
         true => CopyPriority::Written,
         false => CopyPriority::Older,
@@ -229,8 +233,8 @@ async fn read_pages(
     Ok(pages)
 }
 
-/// Whether a bucket's rules, its policy or a pending snapshot name a region. Unreadable settings
-/// name no region.
+/// Whether a bucket's rules, its policy or an unfinished snapshot copy name a region. Unreadable
+/// settings name no region.
 fn names(bucket: &Row, region: &Region) -> bool {
     let rules: Option<BucketReplication> = bucket.optional_json(0).ok().flatten();
     let policy: Option<Policy> = bucket.optional_json(1).ok().flatten();
@@ -239,8 +243,8 @@ fn names(bucket: &Row, region: &Region) -> bool {
         || policy.is_some_and(|it| it.names(region))
 }
 
-/// Builds the query for one page. It omits the newest rows, because a transaction with earlier
-/// timestamps may not have committed yet.
+/// Builds the query for one page. It omits the newest rows. A transaction with earlier timestamps
+/// may not have committed yet, and the cursor would move past its rows.
 fn page<'v>(
     tx: &Tx<'_>,
     region: &'v Region,

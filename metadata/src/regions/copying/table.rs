@@ -10,16 +10,17 @@
 //!   objects that predate the region in their policy.
 //! - **The transaction that creates the placement in the region removes the pending copy**, for all
 //!   buckets at once.
-//! - A copy on demand is queued under its own bucket id. It does not satisfy a bucket's pending
-//!   copy until it is promoted (`demand.rs`).
+//! - A copy on demand is queued under the bucket id 0. It does not satisfy a bucket's pending copy
+//!   until it is promoted (`demand.rs`).
 //! - A part of an open upload is queued under its bucket's negated id, so no backlog, watermark or
-//!   objective includes it. Complete adds the bucket's own rows for the blobs that have not
-//!   arrived.
-//! - A dead or lost blob has no pending copies. An overwritten blob stays queued while its fallback
-//!   is pending (`fallbacks.rs`), so neither the copy worker nor the sweep can advance the
-//!   watermark by dropping it.
-//! - An upload's parts go early only to the regions that the upload began with, and only if the
-//!   object would pass the filters at every possible final size.
+//!   objective includes it. CompleteMultipartUpload adds the bucket's own rows for the blobs that
+//!   have not arrived.
+//! - A deleted or lost blob has no pending copies. An overwritten blob stays queued while the
+//!   region has no newer version of its key (`fallbacks.rs`). If the copy worker or the sweep
+//!   removed that row, the watermark would advance although nothing was copied.
+//! - The parts of an open upload are copied before it completes, but only to the regions that were
+//!   its destinations when it began. The object must also pass the region's filters at every
+//!   possible final size.
 
 use std::collections::BTreeSet;
 
@@ -124,8 +125,8 @@ impl Policies {
         copy_plan.to.iter().any(|it| it.region == *region)
     }
 
-    /// Returns the destinations of uncommitted bytes. These copies have their own queue and no
-    /// deadline.
+    /// Returns the destinations of bytes that are not part of a version yet, such as the parts of
+    /// an open upload. These copies have their own queue and no deadline.
     pub(crate) fn early_destinations(&self, bucket: &Bucket, object: &Candidate<'_>) -> CopyPlan {
         CopyPlan {
             bucket: upload_parts_queue(bucket.id),
@@ -314,8 +315,8 @@ fn placed_in(blob: &NewBlob) -> impl Iterator<Item = &Region> {
     all.map(|placement| &placement.region)
 }
 
-/// Checks that the bucket admits the regions of a new blob. The gateway has already checked, but
-/// the bucket may have been confined since.
+/// Checks that a new blob is stored only in regions that the bucket allows. The gateway has already
+/// checked, but the bucket may have been restricted to other regions since.
 pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<()> {
     let mut placed_in = blob.into_iter().flat_map(placed_in);
     match placed_in.all(|region| bucket.admits(region)) {
@@ -346,8 +347,11 @@ pub(crate) fn cancel_for_dead_blobs<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Stateme
 }
 
 /// Gives the age and deadline of an old version's pending copies to the next version of its key.
-/// The same transaction deletes the old one. Otherwise a client that deletes each version after
-/// writing the next would move the watermark while no version of the key is ever copied.
+/// The same transaction deletes the old version.
+///
+/// Suppose that a client deletes each version right after writing the next. Without this rule, the
+/// key's pending copy would always look young, and the watermark would advance although no version
+/// of the key is ever copied.
 pub(crate) fn pass_age_to_next_version<'v>(
     bucket: BucketId,
     key: &'v [u8],
@@ -367,9 +371,10 @@ pub(crate) fn pass_age_to_next_version<'v>(
          AND sequence > (SELECT sequence FROM versions WHERE uid = $3) ORDER BY sequence LIMIT 1))",
         values![bucket.0, key, old],
     )
-    // Grouped again, because the versions of two keys may share a blob. The plan is usually made
-    // while the table is empty, so the ordered ranges and the conflict clause force the use of its
-    // primary key. Nothing is inserted, because the rows are locked.
+    // This form runs for several commands at once. It groups its rows a second time, because the
+    // versions of two keys may share a blob. It is written as an upsert with `BETWEEN` ranges to
+    // force the use of the primary key, because the plan is usually made while the table is empty.
+    // It never inserts, because the rows that it selects exist and are locked.
     .in_sets(
         "INSERT INTO owed_copies (blob_id, region, bucket_id, policy, turn, len, since_ms, due_ms) \
          SELECT heir.*, MIN(age.since_ms), MIN(age.due_ms) FROM unnest($1, $2, $3) AS member (bucket, name, removed), \
@@ -404,7 +409,7 @@ pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<()> {
     Ok(())
 }
 
-/// Whether a blob's last copy was in a forgotten region.
+/// Whether a blob is lost: its last copy was in a region that an operator has given up for good.
 pub(crate) async fn is_lost(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     tx.exists("SELECT 1 FROM lost_blobs WHERE blob_id = $1", values![blob])
         .await

@@ -5,8 +5,8 @@
 //! copy* that a policy requires. A copy has *ended* once it was promoted to a full copy, cancelled
 //! or deleted.
 //!
-//! The leader may be in a distant region, so each command handles a batch of any size in a fixed
-//! number of round trips.
+//! The database's leader may be in a distant region, so each command handles a batch of any size in
+//! a fixed number of round trips.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,8 +152,8 @@ impl Apply for QueueCopies {
     }
 }
 
-/// Drops copies on demand and returns their number. Their fragments become strays, so that reads in
-/// progress can finish.
+/// Drops copies on demand and returns their number. Their fragments are recorded as *strays*, which
+/// are deleted only after a grace period, so that reads in progress can finish.
 pub(crate) struct DropCopies {
     pub(crate) region: Region,
     pub(crate) policy: String,
@@ -170,7 +170,8 @@ impl Apply for DropCopies {
         let (region, policy) = (&self.region, self.policy.as_str());
         let (mut reads, mut copies) = (Reads::new(), Vec::with_capacity(self.holders.len()));
         for (blob, holder) in &self.holders {
-            // `region forget` takes this lock before it removes the full copy.
+            // The command `region forget` takes this lock before it removes the holder's full copy,
+            // so the two can't remove the last two copies at once.
             reads.push(blobs::locked_state(blob));
             copies.push((blob, reads.add(droppable(blob, region, policy, holder))));
         }

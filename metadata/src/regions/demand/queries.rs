@@ -138,8 +138,8 @@ pub async fn absent_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Optio
         .collect()
 }
 
-/// Returns a policy's least recently read unpinned copies, each with its `full_copies` still
-/// packed.
+/// Returns a policy's least recently read unpinned copies, each with the placements of its full
+/// copies. The caller translates their drive numbers and fills in `full_copies`.
 pub(crate) async fn coldest(
     tx: &mut Tx<'_>,
     region: &Region,

@@ -9,13 +9,15 @@
 //!   protection.
 //! - **The row is inserted before the placement exists**, under the blob's lock, together with a
 //!   pending copy in [`DEMAND_QUEUE`]. A full copy therefore never becomes a copy on demand.
-//! - **A copy on demand does not satisfy a bucket.** A version that needs the blob in the region
-//!   queues a copy as if there were none. The copy worker then *promotes* the placement by setting
-//!   `is_ended`.
-//! - **Only the region's copy worker writes `demand_totals`.** Other transactions set `is_ended`,
-//!   so they do not contend for a row.
-//! - **Generations are never reused.** Dropping a placement deletes its `last_generation`, so the
-//!   totals keep the highest value. Every later copy to the region starts above it.
+//! - **A copy on demand does not count as the full copy that a bucket requires.** A version that
+//!   needs the blob in the region queues a copy as if there were none. The copy worker then
+//!   *promotes* the placement by setting `is_ended`.
+//! - **Only the region's copy worker writes `demand_totals`.** Other transactions only set the
+//!   copy's `is_ended`, and the worker subtracts it later. They therefore do not contend for the
+//!   row of totals.
+//! - **A blob's generation numbers are never reused**, because they are part of its fragments'
+//!   names. Dropping a placement deletes its `last_generation`, so the totals keep the highest
+//!   value. Every later copy to the region starts above that value.
 
 use holdfast_types::{BlobId, Region};
 

@@ -50,8 +50,8 @@ pub(crate) async fn review_fallback(tx: &mut Tx<'_>, due: DueFallback) -> Result
         key,
         replaced_ms,
     } = &due;
-    // Lock the key. A write that replaces the successor decides from the current placements whether
-    // to keep it as a fallback.
+    // Lock the key, so that this review does not race with an overwrite. The overwrite decides from
+    // the blobs' current locations whether to keep the replaced version as another fallback.
     tx.fetch_one(
         "SELECT last_sequence FROM heads WHERE bucket_id = $1 AND key = $2 FOR UPDATE",
         values![bucket.0, key],

@@ -10,7 +10,8 @@
 //! candidates as well, the result lists the regions for which it is incomplete.
 //!
 //! Cache pins, snapshots and safe points (a bucket's last fully replicated state) record that a
-//! region has received their objects. Their reports subtract this damage.
+//! region has received their objects. A copy can be damaged after that, so their status reports use
+//! this module to correct the recorded progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,7 @@ use crate::sql::{Reads, Row, Statement, Tx, values};
 pub(crate) struct Damage {
     /// The length and write time of each damaged copy, by region, bucket name and blob.
     pub(super) copies: BTreeMap<(Region, String, BlobId), (u64, u64)>,
-    /// The regions and buckets of `copies`. Also covers damaged copies that only history uses, or
+    /// The regions and buckets of `copies`. Also covers damaged copies that only snapshots use, or
     /// that are a blob's only copy.
     pub(super) buckets: BTreeSet<(Region, String)>,
     /// Regions that may have further damaged copies.
@@ -127,7 +128,8 @@ impl Damage {
         self.incomplete.contains(region) || self.versions.keys().any(|it| it.0 == *region)
     }
 
-    /// Returns the damage in `region` to a view's objects under `prefix`.
+    /// Returns the damage in `region` to the objects under `prefix` in `view`, which is a bucket's
+    /// current state or one of its snapshots.
     pub(crate) async fn in_view(
         &self,
         tx: &mut Tx<'_>,

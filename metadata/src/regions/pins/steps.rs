@@ -36,8 +36,8 @@ use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 const OBJECTS_AT_ONCE: usize = 1000;
 const PARTS_AT_ONCE: u32 = 10_000;
 
-/// Maximum number of blobs in flight. A queued blob waits two seconds, so this bounds the rate for
-/// small files.
+/// Maximum number of blobs in flight. The copy worker sees a queued blob only after two seconds, so
+/// this also limits how many small objects are pinned per second.
 const WINDOW: usize = 4000;
 
 /// Maximum number of times a prefix is listed again because its objects changed before they
@@ -54,6 +54,7 @@ pub struct PinJob {
     prefix: Vec<u8>,
     /// `None` once the pin or its bucket has ended, or the bucket was confined to other regions.
     bucket: Option<Bucket>,
+    /// The JSON of `progress` as it was read. An update applies only if the row still has it.
     stored: String,
     progress: Progress,
 }
@@ -224,8 +225,8 @@ impl PinWindow {
     }
 }
 
-/// The next blobs of a listed pin that are not known to be here. The transaction must see one
-/// snapshot.
+/// Returns the next blobs of a pin that are not known to be in this region. The pin's prefix must
+/// have been listed completely. The transaction must see one snapshot.
 ///
 /// # Errors
 /// If the database fails.
@@ -256,7 +257,9 @@ pub async fn pin_window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
          ORDER BY page.blob_id"
     );
     let after: &[u8] = job.progress.after.as_ref().map_or(&[], |it| it.as_bytes());
-    // The objects of a fork may be anywhere in its base's history.
+    // The query treats a blob as gone if no current object of the bucket `owner` uses it. For a
+    // fork, 0 disables that check, because its objects may be old versions of the bucket that it
+    // was forked from.
     let owner = job.bucket.as_ref().filter(|it| !it.mode.is_fork());
     let owner = owner.map_or(0, |it| it.id.0);
     let rows = tx

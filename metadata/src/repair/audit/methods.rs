@@ -70,7 +70,8 @@ impl Metadata {
     async fn blob_page(&self, ids: &queries::Ids, limit: usize) -> Result<BlobPage> {
         let region = &self.inner.region;
         let (mut blobs, end) = run_query!(self.snapshot, queries::blobs(region, ids, limit))?;
-        // Another process may have numbered a drive.
+        // An unknown drive number may belong to a drive that another process has just added, so
+        // reload the numbers once.
         let mut is_refreshed = false;
         for blob in &mut blobs {
             let mut drives: Vec<_> = blob.debts.iter_mut().map(|it| &mut it.drive).collect();

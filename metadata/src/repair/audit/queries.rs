@@ -205,8 +205,9 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         is_altered: false,
         head,
         has_newer: row.number(15)? > sequence,
-        // Imported versions sort below newer versions, and replicas above lifecycle's delete
-        // markers, regardless of their dates.
+        // Skip the check of the dates' order if either version came from another store. An imported
+        // version sorts below local writes, and a replica above a lifecycle rule's delete marker,
+        // whatever their dates.
         older_modified_ms: row.optional_small(16)?.filter(|_| !has_foreign_date),
         slices: span(row, 17)?,
         bad_slices: row.number(20)?,

@@ -44,9 +44,9 @@ fn next(rows: &[Row], limit: usize) -> Result<After> {
     }
 }
 
-/// Checks a page of slices. Returns the owner and blob of each slice that belongs to no
-/// version, fallback or part,
-/// and the cursor of the next page, if there may be one.
+/// Checks a page of slices. Returns the owner and blob of each slice that belongs to no version,
+/// fallback (an overwritten version kept for a lagging region) or part, and the cursor of the next
+/// page, if there may be one.
 #[query]
 pub async fn audit_ownerless_slices(
     tx: &mut Tx<'_>,
@@ -76,9 +76,8 @@ pub async fn audit_ownerless_slices(
     Ok((found, next(&rows, limit)?))
 }
 
-/// Checks a page of object parts. Returns the owners that are not a version or a fallback, and are
-/// not in the release queue, and the cursor of the
-/// next page.
+/// Checks a page of object parts. Returns the owners that are neither a version, nor a fallback,
+/// nor in the release queue. Also returns the cursor of the next page.
 #[query]
 pub async fn audit_ownerless_parts(
     tx: &mut Tx<'_>,

@@ -1,6 +1,6 @@
 //! Lets the process that plans repairs, moves and copies hand batches of them (*tasks*) to other
-//! processes. The planner *posts* and *collects* tasks, and the others *claim* and *report* them.
-//! See [`crate::repair::move_tasks`].
+//! processes. The planner *posts* a task. Another process *claims* (reserves) it, runs it and
+//! *reports* the outcome, which the planner then *collects*. See [`crate::repair::move_tasks`].
 
 use holdfast_macros::boxed;
 use tokio::time::Instant;
@@ -35,16 +35,15 @@ impl Metadata {
     /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns
     /// their numbers.
     ///
-    /// # Errors
-    /// `LeaseLost`; `NotFound` for a handle under no lease.
+    /// # Errors `LeaseLost`; `NotFound` if this handle does not run under a lease.
     #[boxed]
     pub async fn post_tasks(&self, worker: &'static str, tasks: Vec<String>) -> Result<Vec<u64>> {
         self.run(PostTasks(self.poster(worker)?, tasks)).await
     }
 
     /// Collects the finished tasks of `worker`. Also takes back the oldest unclaimed task, and the
-    /// tasks whose claim has expired. The caller must run any posted task that the result does not
-    /// name.
+    /// tasks whose claim has expired. A posted task that is missing from the result was taken back,
+    /// and the caller must run it.
     ///
     /// # Errors
     /// As [`Metadata::post_tasks`].
@@ -88,10 +87,11 @@ impl Metadata {
         }))
     }
 
-    /// Renews the claim that this handle is under. With an `outcome` the task is finished.
+    /// Extends the claim of the task whose fence this handle has. Passing an `outcome` also marks
+    /// the task as finished.
     ///
-    /// # Errors
-    /// `LeaseLost` if the task was taken back; `NotFound` for a handle under no claim.
+    /// # Errors `LeaseLost` if the task was taken back; `NotFound` if this handle does not have a
+    /// task's fence.
     #[boxed]
     pub async fn report_task(&self, outcome: Option<String>) -> Result<()> {
         let task = self.fence.as_ref().and_then(Fence::task);

@@ -4,7 +4,9 @@
 //! another process *claims* and runs it, and the poster *collects* the outcome.
 //!
 //! - `claimed_until_ms` is 0 until a task is claimed, and is never reset.
-//! - `region` names a queue. Copies have their own queue, so that older releases don't claim them.
+//! - The column `region` holds the name of a queue. Repairs and moves use the region's name. Copies
+//!   between regions use `REGION/copy`, so that older releases, which can't run them, don't claim
+//!   them.
 //! - Each transaction of the claiming process locks the task's row. The lease holder can therefore
 //!   take a task back only between two such transactions.
 
@@ -90,7 +92,8 @@ impl Apply for CollectTasks {
         let sql = tx
             .dialect()
             .pick(collect!(""), collect!(" FOR UPDATE SKIP LOCKED"));
-        // A claim that lasts longer was made before the clock went back.
+        // A claim that ends after this time must have been made before the clock went back, so it
+        // counts as expired.
         let latest_ms = now_ms + 2 * CLAIM_MS;
         let removed = tx
             .fetch(
