@@ -1,8 +1,9 @@
 //! Metadata backups: their records, and restoring a database from one.
 //!
-//! A backup is an image ([`crate::recovery::image`]) in a file. Until it expires, no data that it
-//! refers to is deleted. A restore increases the cluster's epoch, so that the replaced database
-//! can't return unnoticed. After a restore, nothing is deleted until an operator has reconciled the
+//! A backup is an image ([`crate::recovery::image`]), which is a copy of all rows, in a file. Until
+//! it expires, no data that it refers to is deleted. A restore increases the cluster's *epoch*, a
+//! number that the drives record too. The replaced database has a lower epoch, so it is detected if
+//! it is used again. After a restore, nothing is deleted until an operator has reconciled the
 //! metadata with the drives and confirmed the result.
 
 mod access;

@@ -1,15 +1,16 @@
 //! A drill replays the journal on the drives and compares the result with the database, while the
 //! store serves.
 //!
-//! It holds no snapshot for longer than one page:
+//! A long database snapshot would burden the database, so a drill takes a new one for each page of
+//! rows. The pages then show different moments, which the comparison allows for:
 //!
 //! 1. Note the journal's position, and read a range of the database page by page into checksums.
 //! 2. Wait until the journal has every change up to the last page, and replay it for that range.
 //! 3. Compare. A row without a change after the noted position was the same in all pages'
 //!    snapshots, so both sides must agree on it. The other rows are only counted.
 //!
-//! The range ends where the temporary space does. `record` keeps the results and the start of the
-//! next range.
+//! One drill covers only as many rows as its temporary space holds. The module `record` stores the
+//! results, and the row at which the next drill continues.
 
 mod comparison;
 mod methods;
@@ -143,7 +144,8 @@ pub(crate) struct Cursor {
     pub(crate) key: Vec<Cell>,
 }
 
-/// A database and its journal, since the position that the journal had when this was created.
+/// The two sides of a drill: a database and its journal. Creating a source notes the journal's
+/// position, and changes after that position count as recent.
 #[boxed]
 pub(crate) trait Source: Send {
     fn schema(&self) -> &Schema;
@@ -159,15 +161,18 @@ pub(crate) trait Source: Send {
     /// call.
     async fn catch_up(&mut self) -> Result<bool, DrillError>;
 
-    /// The journal's next entries, in the order of their stamps. `None` at its end.
+    /// The journal's next entries, in the order of their stamps (the numbers that order the
+    /// changes). `None` at its end.
     async fn replay(&mut self) -> Result<Option<Vec<Replayed>>, DrillError>;
 }
 
+/// One row change from the journal.
 pub(crate) struct Replayed {
     pub(crate) change: Change,
     /// Whether the change may have been committed after the drill began.
     pub(crate) is_recent: bool,
-    /// Whether the row must exist before, if a recovery checks that.
+    /// Whether the row must exist (`true`) or must be absent (`false`) before the change. `None` if
+    /// a recovery does not check that.
     pub(crate) must_exist: Option<bool>,
 }
 

@@ -1,9 +1,10 @@
 //! The metadata journal: every commit group is durable on several drives before it is acknowledged.
 //!
-//! The embedded database is one file on one disk. With a journal, losing that file loses no data.
-//! The row changes of each group of commands are written to `may_lose + 1` drives (the *holders*)
-//! and synced *before* the database commits them, so no reader sees data that the drives lack. The
-//! database can be rebuilt from an *image* on a drive and the records after it (`recover`).
+//! The embedded database is one file on one disk. With a journal, losing that file loses no data. A
+//! *commit group* is the commands that share one SQLite transaction. Its row changes are written to
+//! `may_lose + 1` drives (the *holders*) and synced *before* the database commits them, so no
+//! reader sees data that the drives lack. The database can be rebuilt from an *image* (a complete
+//! copy) on a drive and the records after it (`recover`).
 //!
 //! - [`FileStore`] is a drive's file store for the journal, which does not interpret the files.
 //!   `storage-node` implements it.

@@ -1,13 +1,18 @@
 //! Restore points: states that PostgreSQL has lost but that the journal on the drives still has.
 //!
-//! A point identifies the last segment before a *break*: a rollback, a restore, a truncated table
-//! or a failed drill. While a point is kept, its journal files are retained and no data is deleted.
-//! The database may be rolled back again, so the drives also record each point, and the newer
-//! record wins. See `docs/internals/adr/0028-a-journal-of-postgresql.md` for the reasons.
+//! The database can lose rows through a rollback (such as a failover to a lagging standby), a
+//! restore of an older backup, a truncated table, or a change that bypassed the journal. A *drill*,
+//! which compares the journal with the database, detects the last kind. Such a loss is called a
+//! *break*, and a restore point identifies the journal's last segment before it.
+//!
+//! While a point is kept, its journal files are retained and no object data is deleted. The
+//! database may be rolled back again and lose its record of the point. So the drives also record
+//! each point, and the newer record wins. See `docs/internals/adr/0028-a-journal-of-postgresql.md`
+//! for the reasons.
 //!
 //! A *segment* is one increment of the journal. The *epoch* is a number that rises with each
-//! restore or rollback. The database must then *claim* the drives again, which record the epoch
-//! too.
+//! restore or rollback. The database must then *claim* the drives again, which means recording its
+//! new epoch on them.
 
 pub(crate) mod ledger;
 mod methods;
@@ -21,8 +26,8 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::marks::Claim;
 use crate::recovery::row_journal::{SegmentId, rfc3339};
 
-/// The prefix of a point's file name: a magic number and the version. Nodes accept only hexadecimal
-/// names.
+/// The prefix of a point's file name: a magic number and the version. Storage nodes accept only
+/// hexadecimal names.
 const FILE_PREFIX: &str = "ffff-1-";
 
 /// The last state before a break.
@@ -41,7 +46,7 @@ pub struct RestorePoint {
     pub is_open: bool,
     /// When the point expires, unless it is open.
     pub expires_ms: u64,
-    /// Orders the records of one point.
+    /// When this record was last changed. Of several records of one point, the latest wins.
     pub(crate) changed_ms: u64,
 }
 
@@ -67,13 +72,14 @@ pub enum Cause {
 pub struct NewEpoch {
     /// Its current epoch.
     pub epoch: Epoch,
-    /// Its current claim.
+    /// Whether the drives belong to it yet.
     pub claim: Claim,
     /// The number of the new epoch.
     pub number: u64,
     /// Whether the database was rolled back without a `restore` or `take-over`.
     pub is_rollback: bool,
-    /// When the database last issued a counter to a drive, which shows how old its state is.
+    /// The approximate time of the database's state. The database regularly issues a counter (a
+    /// *mark*) to each drive, and this is when it last did so.
     pub marked_ms: u64,
 }
 
@@ -140,8 +146,8 @@ impl Cause {
         matches!(self, Self::Rollback | Self::OldDatabase | Self::Replaced)
     }
 
-    /// Whether a confirmation must name the point, because the loss may be large and was probably
-    /// not intended.
+    /// Whether the operator must name the point explicitly to continue without its state, because
+    /// the loss may be large and was probably not intended.
     pub const fn needs_naming(self) -> bool {
         matches!(self, Self::OldDatabase | Self::Truncated | Self::Drill)
     }
@@ -157,9 +163,9 @@ impl RestorePoint {
         )
     }
 
-    /// Returns the last segment that a recovery may use. It can be after `last`, because an old
-    /// database does not know the drives that were added later, and the journal may have moved to
-    /// them.
+    /// Returns the last segment that a recovery may use. If the break began a new epoch, that is
+    /// the end of the former epoch and not `last`. The journal may have continued after `last` on
+    /// drives that were added later, which the old database does not know.
     pub const fn end(&self) -> SegmentId {
         match self.cause.ends_epoch() {
             true => SegmentId {

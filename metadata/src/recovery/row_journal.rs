@@ -6,8 +6,9 @@
 //! finished walk to any later segment gives the tables as of that segment's snapshot.
 //!
 //! Each region has its own chain. A segment is stored first, and then confirmed in the database if
-//! its parent is still the last segment. An unconfirmed segment is a side branch, and its rows are
-//! sent again. See `docs/internals/adr/0028-a-journal-of-postgresql.md` for the reasons.
+//! its parent is still the last segment. A segment that is never confirmed stays outside the chain,
+//! and its rows are written again in the next segment. See
+//! `docs/internals/adr/0028-a-journal-of-postgresql.md` for the reasons.
 
 pub(crate) mod catalog;
 mod conflicts;

@@ -1,9 +1,9 @@
 //! Moves the metadata between SQLite and PostgreSQL. All rows, counters and change log cursors are
 //! preserved.
 //!
-//! A copy has no effect by itself. The store's data folder names its database, and the caller
-//! switches that atomically once the copy is durable. Until then, a copy in PostgreSQL is marked as
-//! such ([`CopyOf`]) and may be replaced by a newer copy.
+//! A copy has no effect by itself. The store's data folder records which database is in use, and
+//! the caller changes that record atomically once the copy is durable. Until then, a copy in
+//! PostgreSQL is marked as unused ([`CopyOf`]) and may be replaced by a newer copy.
 //!
 //! Each move raises the *epoch*, a number that the drives record too. The old database, and its
 //! journal on the drives, therefore can't be mistaken for the new one.

@@ -56,8 +56,9 @@ pub struct AccessPlan {
     pub open: Vec<String>,
     /// The objects that will be restored without their later encryption.
     pub unencrypted: Vec<String>,
-    /// Whether the operator must first accept `unencrypted`, or that `open` may have been revoked
-    /// since.
+    /// Whether the restore needs the operator's consent, because it may widen access. That is the
+    /// case if `unencrypted` is not empty, or if the access in `open` may have been revoked since
+    /// the backup.
     pub needs_consent: bool,
     /// The changes for [`super::restore`].
     pub revocations: Revocations,
@@ -102,7 +103,9 @@ pub async fn plan_access(
             }
         }
     }
-    // After a rollback, a missing row or permission may have been lost instead of revoked.
+    // A state that does not descend from the backup was rolled back. A row or permission that it
+    // lacks may have been lost instead of revoked. So only its explicit restrictions, such as
+    // Denies and disabled keys, are carried over.
     for newer in (search.found.iter()).filter(|it| !is_complete && !it.state.descends_from(&old)) {
         let before = restored.clone();
         merge::narrow(
@@ -124,8 +127,8 @@ pub async fn plan_access(
     objects.describe(&old, &mut kept_restrictions, &mut open);
     plan.unencrypted = objects.describe_unencrypted(&old);
     let may_widen = !is_known && !open.is_empty() || !plan.unencrypted.is_empty();
-    // An image without an id is from the journal, and `recover-backup` has put any newer state
-    // beside it.
+    // An image without a backup id comes from the journal on the drives. It needs no consent,
+    // because `recover-backup` has put any newer state beside it, where it was compared.
     plan.needs_consent = may_widen && old.backup.is_some();
     plan.source = (!names.is_empty()).then(|| names.join(" and "));
     plan.revocations = Revocations::between(&old, &restored, objects.changes);
@@ -168,7 +171,8 @@ impl NewerStates {
                 }
             }
         }
-        // Sort by time, because a test restore has a higher epoch than the database in use.
+        // Sort by time and not by epoch (the number that each restore increases). A database that
+        // was restored as a test has a higher epoch than the database in use, but older rows.
         self.found.sort_by_key(|it| Reverse(it.state.reached_ms()));
     }
 

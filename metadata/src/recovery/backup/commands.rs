@@ -10,8 +10,8 @@ use crate::recovery::backup::Backup;
 use crate::recovery::restore_points::rows::BACKUP_ROW_ID;
 use crate::sql::{Tx, values};
 
-/// Maximum number of backup records. Each protects its data until it expires, so more are never
-/// needed.
+/// Maximum number of backup records. Only unexpired backups need a record, which keeps their data
+/// from being deleted.
 const MAX_BACKUPS: usize = 1000;
 
 /// Records the start of a backup. From then on, no data that it may refer to is deleted. At

@@ -31,7 +31,8 @@ use crate::schema;
 pub struct Restore {
     /// The backup's path, which the restored metadata records.
     pub file: PathBuf,
-    /// The open backup. A caller can follow the progress by the offset of a duplicate.
+    /// The open backup file. To follow the progress, a caller can duplicate the file handle and
+    /// watch its offset.
     pub content: std::fs::File,
     /// The target database.
     pub into: RestoreInto,
@@ -148,7 +149,8 @@ fn new_epoch(info: &ImageInfo, drives_epoch: u64) -> u64 {
     drives_epoch.max(info.epoch) + 1
 }
 
-/// Returns the `meta` rows that a restore sets in addition to the backup's rows.
+/// Returns the `meta` rows that mark the database as restored, such as its new epoch and the flag
+/// that stops deletions. A restore sets them in addition to the backup's rows.
 fn marks(
     info: &ImageInfo,
     group: u64,

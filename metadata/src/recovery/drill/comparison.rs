@@ -16,12 +16,14 @@ use crate::schema::journal_triggers::WATCHED_COLUMNS;
 
 /// Bytes that a row takes in addition to its key.
 const ROW_BYTES: u64 = 56;
-/// PostgreSQL orders the keys of these small tables by its locale, so no range ends inside them.
+/// PostgreSQL orders the keys of these small tables by its locale, while the drill compares keys as
+/// bytes. A range must therefore not end inside one of them.
 const LOCALE_ORDERED: [&str; 3] = ["meta", "rate_limits", "settings"];
 const ONLY_IN_DATABASE: &str = "only in the database";
 
 pub(super) struct Comparison {
-    /// `cells` is the journal's checksum, and `live` the database's.
+    /// The temporary database. Its table `entries` has a row for each compared row. The column
+    /// `cells` is the checksum from the journal, and `live` the one from the database.
     staging: Connection,
     schema: Schema,
     is_embedded: bool,
@@ -134,8 +136,9 @@ impl Comparison {
                 mark.execute((table_index as u32, &key))?;
             }
         }
-        // No later entry has a lower stamp. Without this, every row that ever passed through a
-        // queue would take space.
+        // Drop the tombstones of rows that the database does not have either. A tombstone only
+        // guards against an entry with a lower stamp, and entries arrive in stamp order. Without
+        // this, every row that ever passed through a queue table would take space.
         let stamp = entries.last().map_or(0, |it| it.change.stamp.cast_signed());
         staging.execute(
             "DELETE FROM entries WHERE cells IS NULL AND live IS NULL AND stamp < ?1",
@@ -222,7 +225,8 @@ impl Comparison {
                 .is_none_or(|it| row <= (&it.table, &it.key))
     }
 
-    /// PostgreSQL's journal leaves out heartbeats, so only one column of their tables counts.
+    /// Returns the checksum of a row. In tables with heartbeats, PostgreSQL's journal records an
+    /// update only if one watched column changes, so only that column is compared.
     fn checksum(&self, table_index: usize, row: &[Cell]) -> Vec<u8> {
         let table = &self.schema.tables[table_index];
         let watched = WATCHED_COLUMNS

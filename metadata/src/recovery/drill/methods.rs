@@ -32,7 +32,7 @@ impl Metadata {
             .await
     }
 
-    /// The id of this region's open request.
+    /// The id of this region's pending request for a drill.
     #[boxed]
     pub async fn drill_request(&self) -> Result<Option<String>> {
         Ok(self
@@ -41,12 +41,12 @@ impl Metadata {
             .filter(|it| !it.is_empty()))
     }
 
-    /// Records a pass or the cause of a failure, and closes the `request` that was open when the
+    /// Records a pass or the cause of a failure, and clears the `request` that was pending when the
     /// drill began.
     ///
-    /// After a failure PostgreSQL's journal begins a new chain beside the old one. SQLite's is left
-    /// as it is, because a new image would replace the only other copy of a database that may be
-    /// the damaged side.
+    /// After a failure, PostgreSQL's journal starts again with a new copy of all rows (a new
+    /// *chain*), and keeps the old chain. SQLite's journal is left as it is. A new copy would
+    /// replace the old one there, and the damaged side may be the database and not the journal.
     #[boxed]
     pub async fn finish_drill(
         &self,
@@ -75,7 +75,8 @@ impl Metadata {
         self.inner.engine.image_snapshot().await
     }
 
-    /// Makes SQLite's journal begin with a new image.
+    /// Asks SQLite's journal to write a new image (a complete copy of the database) and start from
+    /// it.
     pub(crate) fn request_journal_image(&self) {
         if let Engine::Sqlite(engine) = &self.inner.engine
             && let Some(shared_state) = engine.shared_journal_state()

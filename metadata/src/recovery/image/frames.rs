@@ -44,7 +44,8 @@ pub enum Source {
     Postgresql,
 }
 
-/// An image's header.
+/// An image's header. `epoch`, `group` and `mark` are the database's position in its history (see
+/// `journal::Position`), and `term` is the journal's term at that time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Header {

@@ -109,8 +109,8 @@ fn read(mut image: ImageReader, frames: &mpsc::Sender<Result<Frame, ImageError>>
 }
 
 /// Checks that the image's tables match ours, column by column. An older image may lack a whole
-/// table. Release 0.4.0 also copied derived tables and the tables of other applications, which are
-/// skipped.
+/// table. Images of release 0.4.0 also contain the tables of other applications, and derived tables
+/// (those that can be rebuilt from the others). Both are skipped.
 fn check_schema(header: &Header, our_schema: &Schema) -> Result<(), ImageError> {
     let other = |problem: String| Err(ImageError::OtherSchema(problem));
     let (image_schema, version) = (&header.schema, our_schema.version);
@@ -159,7 +159,8 @@ pub(crate) fn quoted_names(columns: &[String]) -> String {
 }
 
 impl Target<'_> {
-    /// Empties the derived tables, and schedules a background rebuild of the placement index.
+    /// Empties the derived tables, which images leave out because they can be rebuilt, and
+    /// schedules a background rebuild of the placement index.
     async fn reset_derived(&mut self, version: u64) -> Result<(), sqlx::Error> {
         let tables = own_tables::derived_as_of(version);
         if tables.is_empty() {

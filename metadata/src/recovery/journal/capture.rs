@@ -3,8 +3,9 @@
 //! that encodes it for the journal.
 //!
 //! An SQLite rollback does not undo the captured changes, so the writer discards them itself
-//! whenever it rolls back to a savepoint. No command continues after a failed statement, because on
-//! PostgreSQL that aborts the transaction.
+//! whenever it rolls back to a savepoint. The partial changes of a failed statement are discarded
+//! that way too, because its command is always rolled back. Commands are shared with PostgreSQL,
+//! where a failed statement aborts the transaction, so none continues after one.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

@@ -39,7 +39,8 @@ struct Replay {
     survey: Survey,
     schema: Schema,
     start_group: u64,
-    /// Copies of the image, until one was read to its end. The last is being read.
+    /// The copies of the image on different drives. The last one is being read, and the others are
+    /// used if it is damaged. Empty once a copy was read to its end.
     images: Vec<ImageReader>,
     /// The marks of the remaining groups, in reverse order.
     marks: Vec<Uuid>,
@@ -116,7 +117,8 @@ impl Source for SqliteSource {
         let (file_stores, start_group) = (self.file_stores.clone(), self.start_group);
         let opened = spawn_blocking(move || Replay::open(&file_stores, start_group, end));
         let replay = opened.await.map_err(io::Error::from)??;
-        // A recovery repeats schema steps on the whole database, which a range can't do.
+        // The image predates a schema migration. A recovery would repeat the migration on the whole
+        // database, but a drill has only a range of its rows.
         if replay.schema != self.schema {
             self.metadata.request_journal_image();
             return Err(DrillError::NotReady(

@@ -3,7 +3,8 @@
 //!
 //! SQLite commits commands in *groups*. Each group has a number, a random id (its *mark*) and one
 //! journal record. Each record also names the mark before it, so the records form a history. The
-//! database counts its own *starts* (see `terms`), which exposes an old copy of it. The *epoch*
+//! database also counts how often a server has started on it, and the journal records that count
+//! (see `terms`). A database with a lower count than the journal's is an old copy. The *epoch*
 //! rises each time the metadata is restored or moved to another database.
 
 use std::collections::{HashMap, HashSet};
@@ -44,8 +45,8 @@ impl Survey {
                 Some(marks) => Lineage::Behind(marks),
                 None => Lineage::Diverged(newest),
             },
-            // The drives show a later start than this database has counted, so the store was served
-            // from a rebuilt database since.
+            // The drives record more server starts than this database has counted. So a server has
+            // since run on another database, which was rebuilt from the journal.
             None if starts > 0 && start_of(self.newest_term(database_position.epoch)) > starts => {
                 self.end().map_or(Lineage::Current, Lineage::Diverged)
             }
@@ -53,8 +54,9 @@ impl Survey {
         }
     }
 
-    /// Returns whether a start that the database has not counted may have committed on drives that
-    /// are missing. The database is then an old copy, whatever records the other drives have.
+    /// Returns whether the database may be an old copy although no available record shows it. That
+    /// is the case if the drives record a server start that the database has not counted, and the
+    /// drives that would hold the commits since that start are missing.
     pub(super) fn may_miss_later_start(&self, epoch: u64, starts: u64) -> bool {
         let notice = self.newest_notice().filter(|it| it.epoch == epoch);
         starts > 0

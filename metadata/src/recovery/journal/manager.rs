@@ -5,9 +5,10 @@
 //! A *group* is the commands that SQLite commits together, and an *image* is a complete copy of the
 //! database. The *holders* are the drives that store the journal.
 //!
-//! A drive *counts* as a holder once it has an image and every record after it. Each change of the
-//! holders starts a new *term*. The term is announced by a *notice* file on every drive that
-//! accepts writes, and must reach enough drives before a group relies on it.
+//! A drive *counts* as a holder once it has an image and every record after it. Until its image is
+//! complete, it is *joining*. Each change of the holders starts a new *term*. The term is announced
+//! by a *notice* file on every drive that accepts writes. No group is committed in a term until
+//! enough drives have its notice.
 //!
 //! Within a term, every group is on all holders, and a failing holder ends the term. A recovery
 //! therefore learns from any one holder what was acknowledged, and from the notices on the other
@@ -54,10 +55,11 @@ const NEEDED_DRIVE_PAUSE: Duration = Duration::from_secs(3);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long after a failed repair the next one begins.
 const REPAIR_RETRY: Duration = Duration::from_secs(60);
-/// How long the deliberately broken build delays a record after it has acknowledged the group.
+/// For fault injection (`Mutant::AckBeforeJournal`): how long a record is delayed after its group
+/// was acknowledged.
 const MUTANT_DELAY: Duration = Duration::from_millis(300);
 
-/// A drive that gets every record.
+/// The segment (the file of records) that is being appended to on one drive.
 struct OpenSegment {
     segment: Arc<Mutex<SegmentWriter>>,
     name: String,
@@ -78,7 +80,7 @@ pub(crate) struct JournalManager {
     quorums: Quorums,
     /// Members of the quorum that were removed, or that the operator has declared lost.
     lost: BTreeSet<DriveId>,
-    /// Set until the first term of this process begins.
+    /// Why the journal has not started yet. `None` once the first term of this process has begun.
     postponed: Option<PostponedStart>,
     clock: Arc<dyn Clock>,
     snapshots: Snapshots,
@@ -103,8 +105,8 @@ pub(crate) struct JournalManager {
     image_ms: Option<u64>,
     last_error: String,
     shared_state: Arc<Mutex<SharedJournalState>>,
-    /// For fault injection: the delayed append of the deliberately broken build. The next append
-    /// waits for it, because records out of order would be a different fault.
+    /// For fault injection (`Mutant::AckBeforeJournal`): the thread of the last delayed append. The
+    /// next append waits for it, because records out of order would be a different fault.
     late_append: Option<std::thread::JoinHandle<()>>,
 }
 
@@ -230,7 +232,8 @@ impl JournalManager {
         // Drives that are already joining have the record.
         let mut changed = self.finish_image(JOIN_TIMEOUT).await;
         while self.image_task.is_none() && self.holders().len() < self.holders_needed() {
-            // The image lacks the record, so it must not appear to be newer than the record.
+            // Label the image with the record's term, not with the current one. The image lacks the
+            // record, and with a higher term a recovery would take it for the newer state.
             if !self.join(ImageSpeed::Full, record.term).await {
                 break;
             }
@@ -386,7 +389,8 @@ impl JournalManager {
         let (holders, damaged) = (self.holders(), self.shared_state.lock().damaged.clone());
         let (on_holders, on_others): (Vec<_>, Vec<_>) =
             damaged.into_iter().partition(|it| holders.contains(&it.0));
-        // A new term replaces the notice on such a drive, and removes its old images and segments.
+        // A damaged drive that is not a holder only needs a new term. That replaces its notice, and
+        // removes its old images and segments.
         for (drive, _) in &on_others {
             self.shared_state.lock().damaged.remove(drive);
             self.failed.forget(*drive);
@@ -403,8 +407,8 @@ impl JournalManager {
             }
             return true;
         }
-        // The damaged holders still accept records. Without them, nothing could be committed until
-        // other drives have an image.
+        // Too few holders are intact. Keep the damaged ones, which still accept records. Without
+        // them, nothing could be committed until other drives have an image.
         if Instant::now() < self.next_repair {
             return changed;
         }

@@ -66,8 +66,9 @@ impl Metadata {
     }
 
     /// Records the operator's declaration that `drive` will not return, and lets a stopped journal
-    /// continue without it. Drives that are open but not recorded yet get the journal first. The
-    /// declaration lasts until the drive works again or the process ends.
+    /// continue without it. A replacement drive that this process has opened, but the database does
+    /// not list yet, gets a copy of the journal before the first commit. The declaration lasts
+    /// until the drive works again or the process ends.
     ///
     /// # Errors
     /// The reason why the journal is still stopped.

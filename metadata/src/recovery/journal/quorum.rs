@@ -4,18 +4,21 @@
 //! holders, and a *notice* is the file that announces a term on each drive. The *members* are the
 //! drives that count towards the quorum.
 //!
-//! A term commits only when at least half of the members have its notice, and a start needs more
-//! than half. Every start therefore sees the newest term, even if its database is missing or an old
-//! copy, and two halves never both commit.
+//! A term commits only when at least half of the members have its notice. A starting server needs
+//! more than half of the members, so at least one of its drives has the newest notice. It therefore
+//! learns of the newest term even if its database is missing or an old copy, and two halves of the
+//! drives never both commit.
 //!
 //! A notice lists the members and a number, `needed`. It guarantees that every later term reaches
-//! that many members before it commits. Notices of 0.22 and earlier may guarantee fewer than half.
+//! that many members before it commits. Notices of release 0.22 and earlier may guarantee fewer
+//! than half.
 //!
-//! A quorum therefore changes by joint consensus (Ongaro and Ousterhout, "In Search of an
-//! Understandable Consensus Algorithm", section 6). One commit records both quorums in the
-//! database. Only then do notices name the new quorum, and each term must meet both. A second
-//! commit removes the old quorum. After a crash at any point, the database enforces the guarantee
-//! of every notice that may still be the newest on some drive.
+//! A change of the quorum must not break that guarantee, so it uses joint consensus (Ongaro and
+//! Ousterhout, "In Search of an Understandable Consensus Algorithm", section 6). One commit records
+//! both the old and the new quorum in the database. Only then do notices name the new quorum, and
+//! each term must meet both. A second commit removes the old quorum. After a crash at any point,
+//! the database therefore still enforces the guarantee of every notice that may be the newest on
+//! some drive.
 
 use std::collections::BTreeSet;
 
@@ -31,8 +34,8 @@ use crate::sql::{Tx, values};
 /// The journal's size as required by the policies, the stored data and the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JournalSize {
-    /// The default layout. No other layout affects the quorum, because a stronger one would stop
-    /// writes that need fewer drives.
+    /// The store's default erasure layout. No other layout affects the quorum. Sizing it for a
+    /// stronger layout would also stop the writes of objects that need fewer drives.
     pub layout: Layout,
     /// The largest number of lost drives that any layout survives. The journal is kept on one drive
     /// more.
@@ -61,7 +64,7 @@ impl JournalSize {
         count.min(by_layout.into()).max(count.div_ceil(2)).max(1)
     }
 
-    /// How many of `count` drives a start needs.
+    /// How many of `count` drives a starting server needs before it accepts writes.
     pub fn drives_to_start(&self, count: usize) -> usize {
         self.drives_to_commit(count).max(count / 2 + 1)
     }

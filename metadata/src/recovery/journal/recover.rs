@@ -136,8 +136,8 @@ pub enum RecoverError {
         /// The journal's last group.
         theirs: u64,
     },
-    /// The drives record a later start, and the drives that hold its journal are missing. The
-    /// operator must decide.
+    /// The drives show that a server has run on a newer database than this one, and the drives with
+    /// its journal are missing. The operator must decide.
     #[error(
         "{database} is an old copy: the drives have been served since. Put the right file back. Only if that is lost, \
          connect and list all drives, and start with --restore-from-drives"
@@ -231,7 +231,7 @@ impl From<RedoError> for RecoverError {
 ///
 /// # Errors
 /// See [`RecoverError`]. After an error nothing has changed, except that the disk reserve may have
-/// been released.
+/// been released. The reserve is a file that is deleted to make space on a full disk.
 pub fn recover(recovery: Recovery) -> BoxFuture<'static, Result<Recovered, RecoverError>> {
     Box::pin(recover_now(recovery))
 }
@@ -366,8 +366,8 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
     }
 }
 
-/// Opens the database, and returns its position and its number of starts. Checks the whole database
-/// if it was not closed cleanly.
+/// Opens the database, and returns its position and how often a server has started on it. Checks
+/// the whole database if it was not closed cleanly.
 async fn inspect(database: &Path) -> Result<(SqliteConnection, Position, u64), sqlx::Error> {
     let log = sibling_path(database, "-wal");
     let unclean = std::fs::metadata(log).is_ok_and(|found| found.len() > 0);

@@ -170,8 +170,9 @@ impl Segment {
         let (mut offset, mut written_to) = (self.first, 0);
         while offset < len {
             match self.record_at(offset)? {
-                // The writer may have overwritten those zeros since they were read. It has now
-                // passed them, so read them again.
+                // Unreadable pages precede this record. They may have been zeros that a concurrent
+                // writer has filled since they were read. The writer is past them now, so read them
+                // again before counting them as damaged.
                 Some(_) if doubtful > 0 && offset > written_to => {
                     written_to = offset;
                     offset -= std::mem::take(&mut doubtful) * PAGE as u64;

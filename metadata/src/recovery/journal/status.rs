@@ -29,7 +29,8 @@ pub struct JournalStatus {
     pub state: JournalState,
     /// Why the journal is degraded or stopped.
     pub reason: String,
-    /// Whether a drive that returned after the start has shown the database to be an old copy.
+    /// Whether the database has turned out to be an old copy, because a drive that returned after
+    /// the server started has newer metadata.
     pub is_outdated: bool,
     /// The drives that hold the journal.
     pub holders: Vec<DriveId>,
@@ -37,9 +38,11 @@ pub struct JournalStatus {
     pub holders_wanted: usize,
     /// Number of lost drives that the journal is sized to survive.
     pub may_lose: usize,
-    /// Members of its quorum that lack the term's notice, and were not declared lost.
+    /// The drives that count towards the journal's quorum but lack the term's notice, and were not
+    /// declared lost.
     pub missing: Vec<DriveId>,
-    /// Online members whose removal would leave too few for a start.
+    /// Online drives of the quorum without which a restarted server would have too few drives to
+    /// accept writes.
     pub indispensable: Vec<DriveId>,
     /// The current term, which increases with every change of holders.
     pub term: u64,
@@ -49,8 +52,8 @@ pub struct JournalStatus {
     pub record_bytes: u64,
     /// Bytes of the last image.
     pub image_bytes: u64,
-    /// When the last image was begun, in milliseconds since 1970. A start reads that image and the
-    /// records after it. `None` if this process knows of no image yet.
+    /// When the last image was begun, in milliseconds since 1970. A starting server reads that
+    /// image and the records after it. `None` if this process knows of no image yet.
     pub image_ms: Option<u64>,
     /// Since when the journal has been degraded or stopped. `None` while it is healthy.
     pub not_whole_since_ms: Option<u64>,
@@ -66,7 +69,7 @@ pub(crate) struct SharedJournalState {
     /// A holder that is about to be removed. Cleared once the journal has moved off it, or if there
     /// is no drive to move to.
     pub(crate) leaving: Option<DriveId>,
-    /// Set when a drill needs an image with the current schema.
+    /// Set when a drill (a test replay of the journal) needs an image with the current schema.
     pub(crate) wants_image: bool,
 }
 

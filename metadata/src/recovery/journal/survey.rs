@@ -440,9 +440,9 @@ impl Survey {
                 marks.any(|mark| self.has_all(*drive, mark))
             })
         };
-        // If the terms went back, the newest notice names the wrong holders. If all holders failed,
-        // it names none. In both cases the newest state may be on any drive, so all drives must be
-        // present.
+        // If a later term has older groups than an earlier term, the newest notice names the wrong
+        // holders. If all holders failed, it names none. In both cases the newest state may be on
+        // any drive, so all drives must be present.
         if self.has_term_regression() || newest.holders.is_empty() {
             let is_complete = |drive: &DriveId| has_all(drive) && self.unread_on(*drive).is_empty();
             let is_read = |drive: &DriveId| self.unread_on(*drive).is_empty();
@@ -452,8 +452,9 @@ impl Survey {
             }
             return Err(Uncertainty::Missing(missing_or(missing, newest)));
         }
-        // A later change of holders would be recorded on `needed` drives, so at least one of them
-        // must be present. One of the known holders must also be present with all its records.
+        // A later change of holders would be recorded on `needed` drives. If fewer than that are
+        // missing, a present drive would show the change, so there was none. One of the known
+        // holders must also be present with all its records.
         let available: Vec<&DriveId> = newest.holders.iter().filter(|d| has_all(d)).collect();
         let has_complete_holder = available
             .iter()
@@ -502,10 +503,10 @@ fn missing_or(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
 /// Returns the position that is really the newest, although its term is older than that of
 /// `newest`.
 ///
-/// A term begins where the previous term ended, or one group earlier if that group was refused. In
-/// terms that began before starts were counted (see `terms`), drives that had been offline could
-/// get a higher term than the drives that had continued without them. In that case the history with
-/// more groups is the newer one.
+/// A term normally begins where the previous term ended, or one group earlier if that group was
+/// refused. Old releases could break this rule, because they did not count server starts (see
+/// `terms`). Drives that had been offline could get a higher term than the drives that had
+/// continued without them. In that case the history with more groups is the newer one.
 fn longer_history<'a>(
     ends: &'a [(PositionOrder, Position)],
     newest: &(PositionOrder, Position),

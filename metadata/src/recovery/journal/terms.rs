@@ -1,38 +1,46 @@
-//! Makes the journal's terms increase with every start, whichever drives a start sees. A *term*
-//! numbers a period in which one set of drives holds the journal, and recovery trusts the highest
-//! term.
+//! Ensures that the journal's term is higher after each server start than all earlier terms, even
+//! those recorded only on drives that are offline at that time.
 //!
-//! Two starts need not see any drive in common. If a start took the term after the newest on *its*
-//! drives, drives that were offline could return with a higher term and older records, and be
-//! mistaken for the newest. The database therefore counts its own starts, in SQLite's header field
-//! for applications (`user_version`), and each start has its own range of terms. The count is
-//! durable before any drive gets a term from that range.
+//! A *term* numbers a period in which one set of drives holds the journal. A recovery takes the
+//! records with the highest term for the newest. A *start* is one startup of the server on this
+//! database.
 //!
-//! Releases without this count began with term 1 and took the next term after those they saw. All
-//! their terms are below the first range, and may not have increased monotonically.
+//! A starting server can't simply add one to the highest term on the drives that are online. An
+//! offline drive may have a higher term still. When it returned, a recovery would mistake its older
+//! records for the newest.
+//!
+//! The database therefore counts the starts, in SQLite's header field for applications
+//! (`user_version`). Start number N uses the terms from N * `TERMS_PER_START` upwards. The new
+//! count is durable before any drive gets a term from that range.
+//!
+//! Older releases did not count starts. They began with term 1, and added one to the highest term
+//! on the online drives. All their terms are below the range of start 1, and a later one may be
+//! lower than an earlier one.
 
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-/// The size of one start's range of terms. A term ends when a holder fails or joins, at most once a
-/// second.
+/// The number of terms reserved for each start. A new term begins when a drive of the journal fails
+/// or joins, which happens at most once a second.
 const TERMS_PER_START: u64 = 1 << 20;
 
-/// Number of starts that are skipped after a database was rebuilt from the drives. Offline drives
-/// may record starts that the available drives do not.
+/// How much is added to the count of starts when a database is rebuilt from the drives. The old
+/// count was lost with the database, and offline drives may have terms of later starts than the
+/// available drives show.
 const STARTS_SKIPPED_AFTER_REBUILD: u64 = 1000;
 
-/// Returns the start that began `term`, or 0 for terms of releases that did not count starts.
+/// Returns the number of the start whose range contains `term`, or 0 for terms of releases that did
+/// not count starts.
 pub(super) const fn start_of(term: u64) -> u64 {
     term / TERMS_PER_START
 }
 
-/// Returns the term before the first term of `start`.
+/// Returns the term just below the first term that start number `start` uses.
 pub(super) const fn before(start: u64) -> u64 {
     start * TERMS_PER_START
 }
 
-/// How often the database was started; 0 if that was never counted.
+/// Returns how often a server has started on this database, or 0 if that was never counted.
 pub(super) async fn starts(connection: &mut SqliteConnection) -> Result<u64, sqlx::Error> {
     let starts: i64 = sqlx::query_scalar("PRAGMA user_version")
         .fetch_one(connection)
@@ -55,8 +63,8 @@ pub(super) async fn count_start(
     Ok(start)
 }
 
-/// Advances a rebuilt database's count past every start that any drive may record. `newest` is the
-/// newest term on the available drives.
+/// Sets the count of starts in a rebuilt database, so that its next term is higher than any term on
+/// any drive. `newest` is the newest term on the available drives.
 pub(super) async fn begin_after(
     connection: &mut SqliteConnection,
     newest: u64,

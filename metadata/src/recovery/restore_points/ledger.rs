@@ -15,15 +15,16 @@ use crate::error::{MetadataError, Result};
 use crate::recovery::row_journal::{SegmentId, Survey, rfc3339};
 
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
-/// How long a point is kept after the operator's choice. If a weekly job finds its data missing, a
-/// day is left to recover it.
+/// How long a point is kept after the operator's choice. A job that runs weekly may be the first to
+/// notice the missing data, and eight days leave one day to recover it.
 const RETENTION_MS: u64 = 8 * DAY_MS;
 /// An ended point is remembered this long, so that an older record on a returning drive does not
 /// revive it.
 const REMEMBERED_MS: u64 = 90 * DAY_MS;
 /// Maximum lag of a standby. A database that is further behind counts as an old database.
 const MAX_LAG_MS: u64 = 5 * 60_000;
-/// The regions' journals end within this time of each other.
+/// Two states whose times differ by less than this count as the same state. Each region has its own
+/// journal, and their last segments are written at slightly different times.
 const SAME_STATE_MS: u64 = 5000;
 
 /// The database's record of all points.
@@ -38,20 +39,23 @@ pub(crate) struct Ledger {
     /// Whether the database waits for `reconcile --confirm`.
     #[serde(skip)]
     pub(super) is_pending: bool,
-    /// The time against which points expire. It stands still while the clock is not trusted.
+    /// The time against which points expire. It stands still after the clock has jumped, for as
+    /// long as the clock is not trusted.
     #[serde(skip)]
     pub(super) now_ms: u64,
-    /// How far the clock is ahead of `now_ms`. After loading an old dump, the trusted time may
-    /// stand still for days.
+    /// How far the real clock is ahead of `now_ms`. New expiry times include it, because after
+    /// loading an old dump, `now_ms` may stand still for days.
     #[serde(skip)]
     pub(super) lead_ms: u64,
 }
 
-/// The start of an epoch. It is compared with the drives repeatedly, because those with the lost
-/// state may be offline at first.
+/// The state of the database when it last began a new epoch, after a rollback or restore. It is
+/// compared with the journal on the drives to find a state that the database has lost. The
+/// comparison is repeated, because the drives with that state may be offline at first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Break {
-    /// The id of the epoch that claimed the drives.
+    /// The random id of the database's epoch when it recorded this break. A repeated attempt with
+    /// the same id is the same break.
     pub(super) claimant: Uuid,
     /// When the break was noticed, in seconds since 1970.
     pub(super) seconds: u64,
@@ -59,7 +63,7 @@ pub(super) struct Break {
     pub(super) is_rollback: bool,
     /// The time of the database's state.
     pub(super) state_ms: u64,
-    /// The last segments that the database had confirmed.
+    /// The last segment of each region's journal, as the database had recorded it.
     pub(super) heads: Vec<SegmentId>,
 }
 
@@ -141,8 +145,9 @@ impl Ledger {
         is_new
     }
 
-    /// Adds a point that keeps the chain up to `head`. Returns false if an earlier drill's point is
-    /// still open.
+    /// Adds a point after a drill (a comparison of the journal with the database) has found lost
+    /// rows. The point keeps the journal up to the segment `head`. Returns false if an earlier
+    /// drill's point is still open.
     pub(super) fn add_drill(&mut self, head: SegmentId) -> bool {
         let is_new = !self
             .points
@@ -165,7 +170,8 @@ impl Ledger {
         taken.fold((self.now_ms + self.lead_ms) / 1000, u64::max)
     }
 
-    /// Confirms the database's state over the open points, and returns those points.
+    /// Records the operator's choice of the database over all open points, and returns those
+    /// points. `named` must list each open point whose loss may be large.
     pub(super) fn confirm(&mut self, named: &[String]) -> Result<Vec<RestorePoint>> {
         let open = Vec::from_iter(self.points.iter().copied().filter(|it| it.is_open));
         if let Some(unknown) = named
@@ -221,8 +227,9 @@ impl Ledger {
             .collect()
     }
 
-    /// Whether writes must be refused. Only the last break counts, because a later `restore` or
-    /// `take-over` is also the operator's choice.
+    /// Whether writes must be refused, because the database was rolled back far and the operator
+    /// has not chosen between it and the lost state. Writes resume if the last break was a
+    /// `restore` or `take-over`, because running that command is also a choice.
     pub(super) fn holds_writes(&self) -> bool {
         let is_unchosen = self.last_break.as_ref().is_some_and(|it| it.is_rollback);
         is_unchosen
@@ -261,7 +268,7 @@ impl Ledger {
 }
 
 impl Break {
-    /// Whether the operator has returned to this earlier point.
+    /// Whether this break is a restore to the state of the earlier `point`.
     const fn restores(&self, point: &RestorePoint) -> bool {
         // See `RestorePoint::end`.
         let is_before_break =

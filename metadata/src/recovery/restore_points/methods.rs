@@ -74,8 +74,8 @@ impl Metadata {
         let stored = run_query!(self.reader, rows::read())?;
         let (evidence, mut updated) = (stored.evidence(survey), stored.clone());
         updated.update(&evidence);
-        // Always rewrite the row of `backups` that protects the points' data, because an older
-        // release lets an operator remove it.
+        // While any point is kept, write even if nothing has changed. That recreates the row of
+        // `backups` that protects the points' data, which an older release lets an operator remove.
         if updated == stored && stored.kept().is_empty() {
             return Ok(stored.points);
         }
@@ -95,8 +95,9 @@ impl Metadata {
         run_command!(self, note_incomplete(region, names))
     }
 
-    /// After a drill: makes this region's journal a restore point, and stops all deletion. Only for
-    /// PostgreSQL.
+    /// Makes this region's journal a restore point, and stops all deletion. Call this when a drill
+    /// (a comparison of the journal with the database) has found rows that the database lacks. Only
+    /// for PostgreSQL.
     #[boxed]
     pub async fn note_lost_rows(&self) -> Result<()> {
         let region = self.region();

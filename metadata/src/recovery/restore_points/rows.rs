@@ -1,10 +1,22 @@
-//! Stores the [`Ledger`] of restore points as a row of `meta`, together with two rows derived from
-//! it. A *restore point* is a state that PostgreSQL has lost, for example by a rollback, but that
-//! the journal on the drives still has.
+//! The commands and queries that store restore points in the database.
 //!
-//! The first is a row of `backups` with the earliest possible time, so that older releases delete
-//! nothing either. A later time would be wrong, because this database's garbage may be live in a
-//! state that diverged from it. The second row blocks writes.
+//! A *restore point* is a state that PostgreSQL has lost, for example by a rollback, but that the
+//! journal on the drives still has. Until the operator has chosen between that state and the
+//! database, the point is *open*, and the row `reconcile_pending` of `meta` stops all deletion of
+//! object data.
+//!
+//! The list of all points, the [`Ledger`], is one JSON row of the table `meta`. Each write of the
+//! ledger also updates two other rows.
+//!
+//! The first is a placeholder in the table `backups`, which exists while any point is kept. Deleted
+//! objects keep their data on the drives if an unexpired backup was taken before the deletion. The
+//! placeholder claims to be a backup taken at time 0, so it protects all deleted data. That also
+//! works for processes of older releases, which know backups but not restore points. The point's
+//! real time would not be enough: an object that this database deleted before then may still exist
+//! in the lost state, whose history has diverged.
+//!
+//! The second is the row `holds_writes` of `meta`. It makes gateways refuse writes while the
+//! operator may still return to a much newer state, which would discard those writes.
 
 use holdfast_metadata_macros::{command, query};
 use holdfast_types::Region;
@@ -19,17 +31,20 @@ use crate::error::Result;
 use crate::recovery::row_journal::{RegionJournal, state};
 use crate::sql::{Tx, values};
 
-/// The id of the row in `backups`.
+/// The id of the placeholder row in `backups`.
 pub(crate) const BACKUP_ROW_ID: Uuid = Uuid::max();
-/// The row of `meta` with the time of the state that was last restored.
+/// The row of `meta` that says when the most recently restored backup was taken.
 pub(crate) const RESTORED_ROW: &str = "restored_state_ms";
-/// The row of `meta` with the timeline that has only asynchronous standbys, or with [`PROMOTED`].
+/// The row of `meta` that records that PostgreSQL's leader replicates only asynchronously, so that
+/// a failover may lose commits. Its value is the leader's PostgreSQL timeline, or [`PROMOTED`].
 pub(crate) const ASYNCHRONOUS_ROW: &str = "asynchronous_standby";
-/// The value of `ASYNCHRONOUS_ROW` during [`super::Hold::Promoted`].
+/// The value of `ASYNCHRONOUS_ROW` after such a failover, while S3 requests are refused. See
+/// [`super::Hold::Promoted`].
 pub(crate) const PROMOTED: &str = "promoted";
+/// The row of `meta` with the [`Ledger`].
 pub(crate) const LEDGER_ROW: &str = "restore_points";
 
-/// The condition of [`super::Hold::NoDrives`].
+/// The SQL condition that the database has no drives yet. It is then new, or replaces a lost one.
 macro_rules! is_empty {
     () => {
         "NOT EXISTS (SELECT 1 FROM drives)"
@@ -49,12 +64,14 @@ pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Ledger> {
     Ok(ledger)
 }
 
+/// Locks the ledger's row, creating it if necessary, and reads the ledger.
 async fn lock(tx: &mut Tx<'_>) -> Result<Ledger> {
     let sql = "INSERT INTO meta (name, value) VALUES ($1, '{}') ON CONFLICT (name) DO UPDATE SET value = meta.value";
     tx.execute(sql, values![LEDGER_ROW]).await?;
     read(tx).await
 }
 
+/// Stores the ledger, and updates `holds_writes` and the placeholder in `backups` to match.
 async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
     set(tx, LEDGER_ROW, &json(ledger)?).await?;
     set(tx, "holds_writes", &ledger.holds_writes().to_string()).await?;
@@ -74,8 +91,12 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
         .map(drop)
 }
 
-/// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim
-/// has changed. Only for PostgreSQL.
+/// Records how far the database's state reaches, just before it begins a new epoch (a number that
+/// rises with each restore or rollback). [`crate::Metadata::update_restore_points`] later compares
+/// this record with the journal, and creates a point if the journal has a newer state.
+///
+/// Does nothing if `new.epoch` and `new.claim` are outdated, because another process has already
+/// recorded a later step of the change of epoch. Only for PostgreSQL.
 #[command]
 pub async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
     if !lock_if(tx, new.epoch, new.claim).await? {
@@ -111,6 +132,8 @@ pub(crate) async fn note_truncation(tx: &mut Tx<'_>, truncation: Truncation) -> 
     Ok(is_new)
 }
 
+/// Creates a restore point at the end of `region`'s journal, and stops all deletion. Called when a
+/// test replay of that journal (a *drill*) has found rows that the database lacks.
 pub(crate) async fn note_lost_rows(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     let mut ledger = lock(tx).await?;
     let journal = state::all(tx)
@@ -126,6 +149,7 @@ pub(crate) async fn note_lost_rows(tx: &mut Tx<'_>, region: Region) -> Result<()
     Ok(())
 }
 
+/// Replaces the list of points that `region`'s drives can't recover with `names`.
 pub(crate) async fn note_incomplete(
     tx: &mut Tx<'_>,
     region: String,
@@ -139,6 +163,7 @@ pub(crate) async fn note_incomplete(
     write(tx, &ledger).await
 }
 
+/// Updates the points from what was found on the drives, and returns them.
 pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<RestorePoint>> {
     let mut ledger = lock(tx).await?;
     ledger.update(&evidence);
@@ -146,11 +171,12 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<Re
     Ok(ledger.points)
 }
 
-/// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points
-/// that were open, or `None` if the database was not waiting.
+/// Records that the operator continues with the database as it is, so that deletion can resume.
+/// `named` are the points whose loss the operator explicitly accepts. Returns the points that were
+/// open, or `None` if the database was not waiting for a confirmation.
 ///
 /// # Errors
-/// `Conflict` if a point must be named.
+/// `Conflict` if `named` has an unknown point, or lacks an open one whose loss may be large.
 #[command]
 pub async fn confirm_discarding(
     tx: &mut Tx<'_>,
@@ -192,13 +218,16 @@ pub async fn extend_restore_point(
 #[command]
 pub async fn release_restore_point(tx: &mut Tx<'_>, name: &str) -> Result<RestorePoint> {
     let mut ledger = lock(tx).await?;
-    // An older release may have confirmed the database.
+    // A process of an older release may have taken the operator's confirmation without updating the
+    // ledger. Close the points that were left open that way.
     ledger.update(&Evidence::default());
     let point = ledger.release(name)?;
     write(tx, &ledger).await.map(|()| point)
 }
 
-/// While the database is empty: the first node that was found with drives of another cluster.
+/// Returns the first storage node that was found with drives of another cluster, as long as this
+/// database has no drives. Such a node suggests that this database is the empty replacement of a
+/// lost one.
 #[query]
 pub async fn used_node(tx: &mut Tx<'_>) -> Result<Option<String>> {
     let sql = concat!(

@@ -1,8 +1,8 @@
 //! Resolves violations of unique indexes among the rows replayed from PostgreSQL's journal: the row
 //! that was journalled last stays. The rows are in a temporary SQLite file (see `staging`).
 //!
-//! A journal that lacks a deletion has both the deleted row and its successor, and a restore would
-//! fail on them.
+//! Conflicts arise if the journal has missed a deletion. It then has both the deleted row and the
+//! row that replaced it, and a restore would fail to insert both.
 
 use std::collections::HashSet;
 
@@ -38,9 +38,10 @@ const UNIQUE_INDEXES: &[UniqueIndex] = &[
     UniqueIndex("webhooks", &["name"], &[]),
 ];
 
-/// Hashes are sorted in batches of 32 MiB, so that they are inserted in the order of the file.
+/// Number of hashes (32 MiB) that are sorted before they are inserted, so that the inserts pass
+/// through the temporary file in order.
 const BATCH: usize = 4 << 20;
-/// Further conflicts are only counted.
+/// Maximum number of conflicts that get a message of their own. The others are only counted.
 const MAX_NAMED: usize = 100;
 
 /// Resolves all conflicts, and returns messages about the rows that were removed or changed.
@@ -69,7 +70,7 @@ struct StagedTable<'a> {
     table: &'a Table,
 }
 
-/// The stamp, number, key and cells of an entry.
+/// A staged row: the stamp and number that order it in the journal, its key and its cells.
 type StagedRow = (i64, i64, Vec<u8>, Vec<Cell>);
 
 impl StagedTable<'_> {

@@ -120,8 +120,8 @@ impl Source for PostgresSource {
         let journal = self.same_journal().await?;
         self.later_stamps.push(journal.stamp);
         self.later_stamps.dedup();
-        // The next segment's snapshot may be older than the last page. The snapshot of the one
-        // after it can't be.
+        // Wait for two more segments, unless the journal has every change. The first may come from
+        // a snapshot that was taken before the drill read its last page, but the second can't.
         if journal.has_changes() && self.later_stamps.len() < 3 {
             return Ok(false);
         }

@@ -22,7 +22,8 @@ const VERSION: u16 = 1;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const TRAILER: u8 = 3;
-/// The change number given to rows that a walk has read.
+/// The change number given to rows that a walk has read. It is higher than all real ones, because
+/// such a row already includes every change in its segment.
 pub(crate) const WALKED: u64 = u64::MAX >> 1;
 
 /// Identifies a segment. Later segments compare as greater.
@@ -30,7 +31,8 @@ pub(crate) const WALKED: u64 = u64::MAX >> 1;
 pub struct SegmentId {
     /// The epoch of the database.
     pub epoch: u64,
-    /// The time in milliseconds, raised above all confirmed stamps if the clock went back.
+    /// Orders the segments. It is the time in milliseconds, raised above the stamps of all earlier
+    /// segments if the clock went back.
     pub stamp: u64,
     /// Distinguishes the segments of concurrent writers.
     pub random: u64,

@@ -20,7 +20,8 @@ use super::staging::blocking;
 use super::{FileName, JournalError, SegmentId, Survey};
 use crate::recovery::image::CellReader;
 
-/// The last state of each window of this length is kept, which includes the last state of each day.
+/// Only segments within one time window of this length are merged. The last state of each window,
+/// and so of each day, stays recoverable.
 const WINDOW_MS: u64 = 5 * 60_000;
 
 /// Consecutive segments of one file each, oldest first.
@@ -39,9 +40,10 @@ pub struct MergedFile {
 }
 
 impl Run {
-    /// Returns the runs in the chain of `head`, within the windows that ended before `before_ms`.
-    /// The states in `pinned`, the starts of finished walks and the parents of other branches are
-    /// preserved. No walk may be in progress.
+    /// Returns the runs in the chain that ends with `head`, within the windows that ended before
+    /// `before_ms`. Some segments must stay as they are: those in `pinned`, and those in which a
+    /// finished walk began. A segment with several children can only end a run. No walk may be in
+    /// progress.
     pub fn all(
         survey: &Survey,
         head: SegmentId,

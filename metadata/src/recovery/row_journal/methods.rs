@@ -44,7 +44,8 @@ impl Metadata {
         run_command!(self, trim_queue(floor))
     }
 
-    /// Sets [`RegionJournal::gap`] of this region. A gap starts a walk.
+    /// Records that files are missing from this region's chain before the stamp `gap`. The journal
+    /// then starts a new walk, so that a recovery does not need those files.
     #[boxed]
     pub async fn record_journal_gap(&self, gap: u64) -> Result<()> {
         let region = self.region();

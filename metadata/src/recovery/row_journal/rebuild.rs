@@ -61,11 +61,13 @@ pub async fn rebuild(
                 blocking(move || rows.write_image(image, &progress)).await?;
                 return Ok(plan);
             }
-            // The next plan uses another region, or reports the gap.
+            // Mark the file as lost. The next plan then uses another region's chain, or reports the
+            // gap.
             Merged::Unreadable(name) if plan.files.contains(&name) => {
                 drop(survey.files.insert(name, Vec::new()))
             }
-            // A file that was merged during this rebuild has replaced the planned one.
+            // The unreadable file is not in the plan: a worker has combined planned files into it
+            // during this rebuild. Mark one of the files that it replaced as lost.
             Merged::Unreadable(name) => {
                 let replaced = plan.files.iter().find(|it| it.segment <= name.segment);
                 survey

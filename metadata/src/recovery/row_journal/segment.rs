@@ -196,7 +196,8 @@ impl SegmentWriter {
         mut reader: Reader,
         sink: &mut dyn FileSink,
     ) -> Result<(), JournalError> {
-        // An offline region keeps earlier truncations in the queue.
+        // Use the last truncation. Earlier ones may still be in the queue, because an offline
+        // region has not read them.
         let mut traces = truncation::since(&mut reader, &Snapshot::empty()).await?;
         drop(reader);
         if let Some(trace) = traces.pop_last()
@@ -209,8 +210,8 @@ impl SegmentWriter {
 
     /// Checks that the database belongs to this cluster. A lost database may come back empty and be
     /// set up as a new cluster by the first process that starts. A running worker can still write
-    /// to the drives until it next compares their marks. A recovery would then choose the newer,
-    /// empty state.
+    /// to the drives until its next periodic check of which database they belong to. If it
+    /// journalled the empty database, a recovery would choose that state as the newest.
     fn check_cluster(&self, snapshot_info: &SnapshotInfo) -> Result<()> {
         #[derive(serde::Deserialize)]
         struct Setting {
@@ -320,8 +321,9 @@ struct Segment<'a> {
     sink: &'a mut dyn FileSink,
     /// The name of the next file.
     name: FileName,
-    /// If set, only transactions whose change numbers are all lower are included. None of them
-    /// depends on an excluded transaction.
+    /// If set, the change number of a TRUNCATE before which the segment must end. Only transactions
+    /// whose change numbers are all lower are included. None of them depends on an excluded
+    /// transaction.
     before: Option<u64>,
     entries: Vec<u8>,
     stored_bytes: u64,
@@ -415,8 +417,8 @@ impl Segment<'_> {
                 {
                     continue;
                 }
-                // A walk reads the row again, so a change that can't be decoded does not block the
-                // journal.
+                // If the change can't be decoded, end the chain instead of failing on it forever.
+                // The walk of the new chain reads the row from its table.
                 self.add_change(row).map_err(|error| match error {
                     JournalError::Damaged(reason) => JournalError::Interrupted(reason),
                     other => other,
@@ -500,8 +502,8 @@ impl Segment<'_> {
         .write(&mut self.entries);
     }
 
-    /// Stores the last file. The others are durable by now, so a last file without them means that
-    /// they were lost.
+    /// Stores the segment's last file, with the trailer. Its other files are durable by now. So if
+    /// a recovery finds the last file without them, they were lost and not merely never written.
     async fn finish(
         &mut self,
         snapshot_info: &SnapshotInfo,

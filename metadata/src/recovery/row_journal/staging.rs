@@ -1,5 +1,5 @@
-//! A temporary SQLite file with the newest entry of each key, so that a replay's memory does not
-//! grow with the database.
+//! A temporary SQLite file in which a replay of the metadata journal collects the newest entry for
+//! each row, so that the replay's memory does not grow with the database.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -18,7 +18,8 @@ pub(crate) struct Change {
     pub(crate) key: Vec<Cell>,
     /// `None` for a deletion.
     pub(crate) row: Option<Vec<Cell>>,
-    /// The stamp and the number order the changes of one key.
+    /// The position of the change in the journal. `stamp` orders the segments, and `number` the
+    /// changes within a segment.
     pub(crate) stamp: u64,
     pub(crate) number: u64,
 }
@@ -42,7 +43,8 @@ pub(crate) fn create(path: Option<&Path>) -> Result<Connection, JournalError> {
          CREATE TABLE entries (place INTEGER, key BLOB, stamp INTEGER, number INTEGER, cells BLOB, \
          PRIMARY KEY (place, key)) WITHOUT ROWID",
     )?;
-    // The transaction stays open, and the file disappears with the connection, even after a kill.
+    // Unlink the file at once, so that it disappears with the connection, even after a kill. The
+    // transaction is never committed.
     path.map(std::fs::remove_file).transpose()?;
     Ok(staging)
 }

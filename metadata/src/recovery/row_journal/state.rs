@@ -18,8 +18,9 @@ use crate::error::{MetadataError, Result};
 use crate::recovery::image::Cell;
 use crate::sql::{Row, Tx, values};
 
-/// A value that changes with a restore, a rollback, or a logical copy to another server. Each of
-/// these ends all chains.
+/// An SQL expression that identifies the database's history. It changes with a restore, a rollback,
+/// or a logical copy to another server. Each chain records it, and can be continued only while it
+/// is unchanged.
 macro_rules! source {
     () => {
         "(SELECT 'of ' || COALESCE(string_agg(value, ' ' ORDER BY name), '') FROM meta \
@@ -38,9 +39,12 @@ macro_rules! pending_ms {
     };
 }
 
-/// A value that changes with a failover, a restart or a crash, after which the ids of aborted
-/// transactions may be reused. The postmaster survives a backend's crash, but no session does. If
-/// the oldest session merely ends, one segment is written twice.
+/// An SQL expression that changes with a failover, a restart or a crash. The ids of aborted
+/// transactions may be reused after those, so a segment that was read before must not be confirmed.
+///
+/// It includes the start of the oldest session, because a backend's crash ends all sessions but not
+/// the postmaster. If the oldest session merely ends, the only cost is that one segment is written
+/// twice.
 macro_rules! server_run {
     () => {
         "concat(pg_postmaster_start_time(), (SELECT MIN(backend_start) FROM pg_stat_get_activity(NULL)))"
@@ -48,7 +52,7 @@ macro_rules! server_run {
 }
 pub(crate) use {pending_ms, server_run, source};
 
-/// A region that is further behind gets a new chain.
+/// A region whose chain lacks more than this many queued changes gets a new chain.
 pub(super) const MAX_LAG_ROWS: u64 = QUEUE_LIMIT_ROWS / 2;
 const HOUR_MS: u64 = 3_600_000;
 /// Minimum bytes of changes that cause an early walk, even for a small database.
@@ -85,8 +89,8 @@ pub struct RegionJournal {
     pub(super) pending_ms: Option<u64>,
     pub(super) snapshot: Snapshot,
     pub(super) progress: Progress,
-    /// The file that holds the queue now. TRUNCATE replaces it, and the queue has no trigger that
-    /// would report that.
+    /// The PostgreSQL file node of the queue table now. It changes when the queue itself is
+    /// truncated, which no trigger reports.
     pub(super) queue_file: u64,
 }
 
@@ -129,8 +133,9 @@ pub(super) struct Walk {
 }
 
 impl Progress {
-    /// Records a finished walk. Walks in quick succession, as after two mistaken TRUNCATEs, don't
-    /// make the last hour's files obsolete.
+    /// Records a finished walk. It advances `last_walk` and `previous_walk` at most once an hour,
+    /// because files before `previous_walk` are deleted. Walks in quick succession, as after two
+    /// mistaken TRUNCATEs, therefore leave the last hour's files in place.
     pub(super) const fn finish_walk(&mut self, walk: &Walk, now_ms: u64) {
         (self.walk_bytes, self.change_bytes) = (walk.bytes, 0);
         if now_ms.abs_diff(self.walked_ms) >= HOUR_MS {
@@ -255,8 +260,8 @@ impl Apply for BeginChain {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // A logical copy brings rows with another server's transaction ids. They would look new for
-        // ever.
+        // After a dump and reload, the queue has rows with another server's transaction ids. Delete
+        // those that this server has not reached, or every segment would take them for new changes.
         let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
                        CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
         tx.execute(foreign, values![]).await?;
@@ -337,8 +342,9 @@ impl Apply for Confirmation {
     }
 }
 
-/// Deletes the rows that all regions have stored, and returns whether more may remain. Gives up on
-/// a region that is far behind, before the triggers' limit would end the chains of all regions.
+/// Deletes the queue rows that all regions have stored, and returns whether more may remain. First
+/// ends the chain of any region that is far behind. That region would otherwise fill the queue to
+/// the limit at which the triggers drop rows, which ends the chains of all regions.
 pub(crate) async fn trim_queue(tx: &mut Tx<'_>, floor: u64) -> Result<bool> {
     let give_up = "UPDATE journal_regions SET source = '' WHERE source <> '' \
                    AND change_number < (SELECT last_value FROM journal_numbers) - $1";

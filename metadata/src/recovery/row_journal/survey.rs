@@ -226,8 +226,9 @@ impl Survey {
         states
     }
 
-    /// Returns the newest state before `epoch` that a database from `state_ms` lacks, with its
-    /// time. The database has the segments up to its `heads`.
+    /// Returns the newest state that the journal has and the database lacks, with its time. Only
+    /// epochs before `epoch` are considered. The database's state is from `state_ms`, and it
+    /// includes the chains that end with the segments `heads`.
     pub(crate) fn lost_state(
         &self,
         epoch: u64,

@@ -28,7 +28,8 @@ impl TruncationRow {
         Truncation {
             table: self.table,
             began_ms: self.began_ms,
-            // The last segments of other regions have the same stamp.
+            // Other regions' last segments have the same stamp but other random ids. The highest id
+            // includes them all.
             last: SegmentId {
                 random: u64::MAX,
                 ..last
@@ -79,8 +80,9 @@ pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeS
 }
 
 /// Fails if a table was truncated since the snapshot. Such a table looks empty even to an older
-/// snapshot, so a walk would corrupt the last state before the truncation. `relfilenode` is read as
-/// of the snapshot, while `pg_relation_filenode` returns the current value.
+/// snapshot, so copying it into the journal would corrupt the last state before the truncation.
+/// `relfilenode` is read as of the snapshot, while `pg_relation_filenode` returns the current
+/// value.
 pub(super) async fn refuse_since_snapshot(reader: &mut Reader) -> Result<()> {
     let sql = "SELECT 1 FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid WHERE tgname = 'journal_truncate' \
                AND pg_table_is_visible(tgrelid) AND relfilenode <> pg_relation_filenode(tgrelid)";

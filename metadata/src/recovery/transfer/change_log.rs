@@ -14,7 +14,7 @@ use sqlx::SqliteConnection;
 const STEPS: [&str; 7] = [
     // The cursors of change feeds are no longer valid.
     "DELETE FROM change_consumers WHERE name LIKE 'feed/%' AND $1 >= 0",
-    // Each consumer stays after the same number of rows.
+    // Move each consumer's cursor so that the same rows are before it.
     "UPDATE change_consumers SET transaction_id = 0, change_number = $1 + (SELECT COUNT(*) FROM changes \
      WHERE (changes.transaction_id, changes.change_number) <= \
      (change_consumers.transaction_id, change_consumers.change_number))",
@@ -24,7 +24,8 @@ const STEPS: [&str; 7] = [
      WHERE until_transaction IS NOT NULL",
     "INSERT INTO temp.log_order (was, now) SELECT change_number, \
      $1 + ROW_NUMBER() OVER (ORDER BY transaction_id, change_number) FROM changes",
-    // Most dead letters are for changes that were trimmed from the log, and sort before all
+    // Dead letters (events that a webhook refused) follow their change's new number. Most are for
+    // changes that were trimmed from the log. Those keep their number, and so sort before all
     // remaining rows.
     "UPDATE OR IGNORE dead_letters SET transaction_id = 0, change_number = COALESCE((SELECT now \
      FROM temp.log_order WHERE was = dead_letters.change_number), change_number) WHERE $1 >= 0",

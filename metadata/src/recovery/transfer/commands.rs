@@ -11,8 +11,8 @@ use crate::error::Result;
 use crate::recovery::transfer::COPY;
 use crate::sql::{Tx, values};
 
-/// Commits a no-op update, which becomes durable only after all the copied data. Returns whether
-/// the database is marked as a copy.
+/// Commits a no-op update. PostgreSQL replicates in order, so once this commit is durable, all the
+/// rows copied before it are too. Returns whether the database is marked as an unused copy.
 pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
     let found = tx
         .execute(

@@ -28,7 +28,8 @@ const REFERENCES: [(&str, &[&str], &str); 8] = [
 /// Returns `new` with the rows of `old` that it has lost. Also returns whether a revocation may
 /// have changed those rows before the loss.
 pub(super) fn with_lost_rows(new: &State, old: &State) -> (State, bool) {
-    // Each change of IAM through Holdfast replaces the token.
+    // Each change of IAM through Holdfast replaces this token. If both states have the same token,
+    // nothing was revoked, so every missing IAM row was lost.
     let token = new.meta("iam_version");
     let has_same_iam = !token.is_empty() && token == old.meta("iam_version");
     let is_unchanged = |table| has_same_iam && ![SETTINGS, BUCKETS].contains(&table);

@@ -196,6 +196,7 @@ impl Merge<'_> {
         Some((!result.is_empty()).then(|| self.checked(subject, kind, &result)))
     }
 
+    /// Returns the policy document with the statements `result`, and reports it if it is invalid.
     fn checked(&mut self, subject: &str, kind: PolicyKind, result: &[Value]) -> String {
         let document = statements::document(result);
         if let Err(error) = AccessPolicy::parse(&document, kind) {
@@ -233,8 +234,8 @@ impl Merge<'_> {
                 && let Some(row) =
                     (self.restored.rows_mut(DOCUMENTS)).get_mut(&version_key(&policy))
             {
-                // A policy needs at least one statement, and every caller has this permission
-                // anyway.
+                // A policy needs at least one statement. The placeholder allows only an action that
+                // every caller may use anyway.
                 let nothing =
                     json!({"Effect": "Allow", "Action": "sts:GetCallerIdentity", "Resource": "*"});
                 row.set(
@@ -274,8 +275,9 @@ impl Merge<'_> {
                     lacks_deny |= policy.iter().flatten().any(is_deny);
                 }
             }
-            // A person's permissions come only from groups, so the Deny can't be stored anywhere
-            // else.
+            // A person who signs in through the provider gets permissions only from its groups. A
+            // later Deny that the restored state lacks can't be stored anywhere else for that
+            // person, so all groups are removed in that case.
             if let Some(groups) = settings["groups"].as_object_mut() {
                 groups.retain(|group, arns| {
                     !lacks_deny && (*arns != json!([]) || old["groups"][group] == *arns)
@@ -294,9 +296,10 @@ impl Merge<'_> {
         }
     }
 
-    /// Gives each user, group and role the statements that it had through policies or groups which
-    /// the restored state lacks. These are its Denies, and the permissions that it has in both
-    /// states. Groups come first, because their members inherit from them.
+    /// Gives each user, group and role an inline policy with the statements that it would otherwise
+    /// lose. In the newer state, it got them from policies or groups that the restored state lacks.
+    /// They are its Denies, and the permissions that it has in both states. Groups come first,
+    /// because their members inherit from them.
     fn narrow_holders(&mut self) {
         for kind in ["group", "user", "role"] {
             for (id, entity) in self.old.rows(ENTITIES) {
@@ -371,8 +374,9 @@ impl Merge<'_> {
                 self.set(id, setting, value);
                 self.report_change(&name, change);
             }
-            // Keep these later settings. They stop the rules of deleted authors from sending denied
-            // keys, and protect the audit log.
+            // Keep two kinds of later settings. A `FORMER_AUTHOR` setting stops a rule whose author
+            // was deleted from sending objects that the author was denied. `AUDIT_LOG_SETTING`
+            // protects a bucket that holds the audit log.
             for (setting, value) in settings(self.new, id).0 {
                 if setting.starts_with(FORMER_AUTHOR) || setting == AUDIT_LOG_SETTING {
                     self.set(id, &setting, Some(value));
@@ -510,6 +514,7 @@ pub(super) fn unverified_access(restored: &State, newer: Option<&State>) -> BTre
     lines
 }
 
+/// Whether `state` has this bucket, and not a later one with the same id.
 pub(super) fn has_bucket(state: &State, id: &[Cell], bucket: &Row) -> bool {
     let found = state.rows(BUCKETS).get(id);
     found.is_some_and(|it| it.cell("created_ms") == bucket.cell("created_ms"))
@@ -531,6 +536,7 @@ fn version_key(policy: &Row) -> Vec<Cell> {
     vec![policy.cell("entity_id"), policy.cell("default_version")]
 }
 
+/// Returns the statements of the default version of the managed policy `id`.
 fn managed(state: &State, id: &Cell) -> Vec<Value> {
     let policy = state.rows_of(ENTITIES, id).pop();
     statements_in(policy.and_then(|it| state.rows(DOCUMENTS).get(&version_key(it))))
@@ -569,6 +575,7 @@ fn policy_texts(state: &State) -> impl Iterator<Item = &str> {
         .flat_map(move |(table, column)| state.rows(table).values().map(move |it| it.text(column)))
 }
 
+/// Whether any policy has a condition on the tags of principals, resources or buckets.
 fn tests_tags(state: &State) -> bool {
     let mut texts = policy_texts(state).map(str::to_ascii_lowercase);
     texts.any(|text| {

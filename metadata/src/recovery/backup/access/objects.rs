@@ -44,6 +44,7 @@ impl Protection {
         serde_json::from_str(text).unwrap_or_default()
     }
 
+    /// Whether the ACL grants access to anyone but the object's owner.
     pub(super) fn is_shared(&self) -> bool {
         (self.access.as_ref()).is_some_and(|it| it.acl.grants_to_others(it.owner.id))
     }
@@ -65,7 +66,7 @@ impl Changes {
     }
 }
 
-/// A bucket's id, and `ACLs` or `tags`.
+/// One line of the report: a bucket's id, and the attribute of its objects (`ACLs` or `tags`).
 type Subject = (i64, &'static str);
 
 pub(super) const ACLS: &str = "ACLs";

@@ -61,7 +61,8 @@ pub(super) struct State {
     pub(super) backup: Option<Uuid>,
     /// The time of an image, or of the last state that a database has written to its journal.
     taken_ms: u64,
-    /// Whether the journal's queue has a truncation that no worker has seen yet.
+    /// Whether a table was emptied by `TRUNCATE`, and the entry for that is still in
+    /// `journal_queue`, where no worker has seen it yet.
     has_truncation: bool,
 }
 
@@ -115,7 +116,8 @@ impl Row {
         self.0.insert(column.to_owned(), text(value));
     }
 
-    /// Whether a row of `access_keys` is the server's root key, which each start records again.
+    /// Whether a row of `access_keys` is the server's root key. The server writes that row again
+    /// whenever it starts.
     pub(super) fn is_root_key(&self) -> bool {
         let first = holdfast_identity::AccountId::FIRST.to_string();
         self.text("description") == "root key"
@@ -265,7 +267,8 @@ impl State {
         self.setting("cluster").get("cluster").cloned()
     }
 
-    /// Returns the epoch and, on SQLite, the number of the last commit group.
+    /// Returns the epoch and, on SQLite, the number of the last commit group (the commands that
+    /// shared one transaction).
     fn position(&self) -> (u64, u64) {
         let group = self.meta("last_group").split(' ').next();
         (
@@ -289,6 +292,7 @@ impl State {
         (old.backup).is_some_and(|id| self.rows("backups").contains_key(&key(id)))
     }
 
+    /// Whether this state is at least as new as `old`.
     pub(super) fn is_after(&self, old: &Self) -> bool {
         let wins_tie = self.knows_backup(old) || self.reached_ms() >= old.reached_ms();
         (self.position(), wins_tie) > (old.position(), false)
@@ -304,6 +308,7 @@ impl State {
         continues && !self.has_break(Cause::Drill, old)
     }
 
+    /// Whether the database has recorded a loss of rows with this `cause` since `old` was taken.
     fn has_break(&self, cause: Cause, old: &Self) -> bool {
         let ledger: Ledger = serde_json::from_str(self.meta(LEDGER_ROW)).unwrap_or_default();
         let mut points = ledger.points.iter();

@@ -29,7 +29,8 @@ pub(super) struct SlowHolders {
 }
 
 impl SlowHolders {
-    /// Compares the appends of one record.
+    /// Takes each holder's time for appending one record, and updates the delays of the late
+    /// holders.
     pub(super) fn record(&mut self, times: &mut [(Duration, DriveId)]) {
         times.sort_unstable();
         let Some(&(median, _)) = times.get(times.len().saturating_sub(1) / 2) else {
@@ -89,8 +90,8 @@ impl JournalManager {
         self.candidates().next().filter(|_| is_holder)
     }
 
-    /// Ends the wait of [`crate::Metadata::move_journal_off`] when nothing more can be done for its
-    /// drive.
+    /// Tells the waiting [`crate::Metadata::move_journal_off`] that it is done: the journal has
+    /// left its drive, or there is no other drive to move to.
     pub(super) fn confirm_departure(&self) {
         let is_done =
             |it: &mut DriveId| self.image_task.is_none() && self.successor_of(*it).is_none();
@@ -107,8 +108,8 @@ impl JournalManager {
         let now = Instant::now();
         self.slow.delays.remove(&slow);
         self.slow.left.insert(slow, now);
-        // A slow drive would delay the new term. A draining one gets its notice, which the quorum
-        // may need.
+        // Treat a slow drive as failed, because writing the new term's notice to it would delay
+        // commits. A draining drive still gets the notice, since the quorum may need that drive.
         if !self.config.size.draining.contains(&slow) {
             self.failed.record_failure(slow, FAILED_DRIVE_BACKOFF, now);
         }
@@ -116,8 +117,8 @@ impl JournalManager {
     }
 }
 
-/// An append is late if it takes more than this many times the median, and [`LATE_MIN`] longer, as
-/// for fragments.
+/// An append is late if it takes more than this many times the holders' median time, and also
+/// exceeds that median by [`LATE_MIN`].
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(100);
 /// A hand-over costs an image of the database, so it waits until commits have lost this much time.

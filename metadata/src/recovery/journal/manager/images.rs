@@ -179,7 +179,8 @@ impl JournalManager {
     pub(crate) fn abort_image(&mut self) {
         if self.image_task.take().is_some() {
             self.segments.retain(|_, open_segment| open_segment.counts);
-            // Their next segments need different names, which requires a new term.
+            // The next segments of the joining drives need different file names, and so a new term.
+            // The next maintenance begins one when it finds that no drive has the notice.
             self.notified_drives.clear();
         }
     }

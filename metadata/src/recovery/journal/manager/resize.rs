@@ -6,8 +6,9 @@
 //! are the drives of which enough must have that notice before a commit.
 //!
 //! A quorum changes only while the old quorum is met, and only to a quorum that is also met. A
-//! member that is merely offline stays in it. Below the quorum, only the operator can help, by
-//! declaring members lost. Lost members do not count, and the next quorum leaves them out.
+//! member that is merely offline stays in it. If too few members are online, commits stop until
+//! some return or the operator declares some lost. Lost members do not count, and the next quorum
+//! leaves them out.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +22,8 @@ impl JournalManager {
         self.config.size = size;
     }
 
-    /// Records the operator's declaration that `drive` will not return. This is needed only below
-    /// the quorum.
+    /// Records the operator's declaration that `drive` will not return. It is ignored while the
+    /// journal can commit, because it is needed only when too few members are online.
     pub(crate) fn declare_lost(&mut self, drive: DriveId) {
         if self.check_ready().is_err() {
             self.lost.insert(drive);
@@ -33,7 +34,8 @@ impl JournalManager {
     pub(super) fn refresh_file_stores(&mut self) {
         self.file_stores = (self.config.file_stores)();
         let (registered, mut working) = (self.registered(), self.writable());
-        // A full or hung drive appears writable, but fails to store the term's notice.
+        // A lost drive counts again once it works. Being writable does not prove that: a full or
+        // hung drive appears writable, but fails to store the term's notice.
         working.retain(|it| self.postponed.is_some() || self.notified_drives.contains(it));
         let members = self.quorums.all().flat_map(|it| &it.drives);
         let removed = members.filter(|it| !registered.contains(it));
@@ -180,7 +182,8 @@ impl JournalManager {
         })
     }
 
-    /// The wanted quorum, as far as the online drives meet it.
+    /// Returns the quorum that the store should have, with its numbers lowered to what the online
+    /// drives can meet. Returns `None` if fewer than half of its members are online.
     fn reachable_quorum(&self) -> Option<Quorum> {
         let remains_member =
             |it: &DriveId| self.quorums.has(*it) && !self.config.size.draining.contains(it);
@@ -188,8 +191,9 @@ impl JournalManager {
         let online = &self.notified_drives & &self.writable();
         let mut members = self.registered();
         members.retain(|it| self.is_eligible(*it) && (online.contains(it) || remains_member(it)));
-        // A drained drive may be unplugged before it is removed, so it leaves the quorum as soon as
-        // the others can start without it.
+        // An operator may unplug a drained drive before removing it. So it leaves the quorum as
+        // soon as it is no holder and a majority of the other members is online, which a restart
+        // needs.
         let mut lasting = members.clone();
         lasting
             .retain(|it| !self.config.size.draining.contains(it) || self.segments.contains_key(it));
@@ -224,7 +228,8 @@ impl JournalManager {
         self.publish_status();
     }
 
-    /// `Ok(false)` while drives are still joining, and `Err` if nothing can be committed.
+    /// Returns whether the journal has reached its wanted size: `Ok(false)` while drives are still
+    /// joining or the quorum is still changing, and `Err` if nothing can be committed.
     pub(crate) fn is_resized(&self) -> Result<bool, String> {
         if self
             .segments

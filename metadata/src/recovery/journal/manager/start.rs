@@ -1,6 +1,6 @@
-//! Starts the first term of a process. With too few drives the start is postponed. The store is
-//! then read-only, and writes nothing to the journal until drives return or the operator declares
-//! some lost.
+//! Starts the journal when a server starts, by beginning a new term. With too few drives, the
+//! journal's start is postponed. The store is then read-only, and writes nothing to the journal
+//! until drives return or the operator declares some lost.
 //!
 //! The *holders* are the drives that store the journal. A *term* is a period with one set of
 //! holders, and a *notice* is the file that announces a term on each drive. The *survey* is the
@@ -195,8 +195,9 @@ impl JournalManager {
         Ok(())
     }
 
-    /// Replays a group whose record was written but whose COMMIT a crash prevented. `recover` does
-    /// the same, but has not seen the drives that were mounted since.
+    /// Replays a commit group whose record was written but whose COMMIT a crash prevented.
+    /// `recover` does the same before the database is opened, but the record may be on a drive that
+    /// was mounted since.
     async fn roll_forward(
         &mut self,
         survey: &Survey,
@@ -228,14 +229,16 @@ impl JournalManager {
         let epoch = self.position.epoch;
         let notice = survey.newest_notice();
         let notice = notice.filter(|it| it.epoch == epoch && !it.is_end());
-        // The caller may not know the layouts of the stored data yet.
+        // Keep at least the redundancy of the last term. The caller may not know the layouts of the
+        // stored data yet, and so may have asked for too little.
         let size = &mut self.config.size;
         size.may_lose = size.may_lose.max(notice.map_or(0, |it| it.may_lose));
         let recorded = Quorums::read(connection, epoch).await?;
         let mut inherited = self.config.size.inherited(self.members(survey), notice);
         if notice.is_none() && starts > 0 {
-            // An earlier start's notice may be on any of the missing drives, and name only that
-            // one.
+            // A server has run on this database before, but no available drive has a notice. Its
+            // notice may be on any one of the missing drives, and list only that drive. So require
+            // all drives.
             inherited.notices = inherited.drives.len();
         }
         self.quorums = recorded.unwrap_or(Quorums {
@@ -272,8 +275,9 @@ impl JournalManager {
             .collect()
     }
 
-    /// Refuses to write over a journal that is newer than the database. `recover` has not seen the
-    /// drives that returned since, nor those that only the database lists.
+    /// Refuses to write over a journal that is newer than the database. `recover` has checked this
+    /// before the database was opened. But it did not see the drives that returned since, nor those
+    /// that only the database lists.
     fn check_database(&self, survey: &Survey, starts: u64) -> Result<(), String> {
         let (database_epoch, (drives_epoch, _)) = (self.position.epoch, survey.newest());
         if drives_epoch > database_epoch {
@@ -289,8 +293,9 @@ impl JournalManager {
         Ok(())
     }
 
-    /// Requires one of the last term's holders for a start. Only they would reveal that the
-    /// database is a copy from the middle of that term.
+    /// Refuses to start unless one of the last term's holders is present. The database may be an
+    /// old copy from the middle of that term, and only the holders have the later records that
+    /// would show it.
     fn check_holders_confirm(&self, survey: &Survey) -> Result<(), String> {
         let notice = survey.newest_notice();
         let notice = notice.filter(|it| it.epoch == self.position.epoch);
