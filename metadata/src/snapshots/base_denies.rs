@@ -4,9 +4,10 @@
 //! A *fork* is a bucket that inherits the objects of a past state of another bucket, its *base*.
 //! *Detaching* copies the inherited objects and makes it an ordinary bucket.
 //!
-//! An attached fork follows its base's current policy. Detaching copies the bases' names, tags and
-//! policies into the setting, because a base can be deleted from then on. Forks created by older
-//! releases have no such setting.
+//! Until a fork is detached, the current policy of its base applies. The base may itself be a fork,
+//! so there can be several bases. Detaching copies their names, tags and policies into the setting,
+//! because a base can be deleted from then on. Forks created by older releases have no such
+//! setting.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +32,8 @@ pub enum BaseDenies {
     Drop,
 }
 
+/// The setting's value: the fork follows its base's current policy, has copies of its former bases'
+/// policies, or ignores their Deny statements.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Stored {
@@ -96,8 +99,8 @@ pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> 
     Ok(bases)
 }
 
-/// Removes the exemptions for the name `former` from the Deny statements copied into a detached
-/// fork's setting. Returns `None` if there were none.
+/// Edits the Deny statements copied into a detached fork's setting, so that they no longer exempt
+/// `former`, the ARN of a deleted or renamed user or role. Returns `None` if none exempted it.
 pub(crate) fn without_exemptions_of(setting: &str, former: &str) -> Option<String> {
     let Stored::Copied(mut bases) = serde_json::from_str(setting).ok()? else {
         return None;

@@ -2,10 +2,11 @@
 //!
 //! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name.
 //!
-//! The history worker walks a snapshot twice. The first walk queues the blobs that the region
-//! lacks. The second checks that each has arrived, and waits at the first page with a missing blob.
-//! Only then is the snapshot complete in the region. If an earlier snapshot is complete there, both
-//! walks cover only the keys written since.
+//! The background worker `history` goes through a snapshot's objects twice. The first walk queues
+//! the blobs that the region lacks. The second checks that each has arrived, and waits at the first
+//! page with a missing blob. Only then is the snapshot complete in the region. If an earlier
+//! snapshot is complete there (the column `since_cut`), both walks cover only the keys written
+//! since.
 
 use std::collections::HashSet;
 
@@ -51,8 +52,10 @@ pub(crate) use is_snapshot_pending;
 /// The JSON in the column `progress`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
+    /// False in the first walk, which queues blobs, and true in the second, which checks them.
     is_checking: bool,
-    /// In a walk of the whole snapshot, `key` is the next key and `cut` is unused.
+    /// The walk's position. In a walk of the whole snapshot, `at.key` is the next key and `at.cut`
+    /// is unused.
     at: DiffCursor,
 }
 
@@ -74,9 +77,9 @@ pub(crate) async fn is_any_pending_in(tx: &mut Tx<'_>, region: &Region) -> Resul
 pub(crate) struct CopyStep {
     cut: Cut,
     region: Region,
-    /// `None` before the first step, which chooses `since_cut`.
+    /// The progress before this step. `None` for the first step, which only chooses `since_cut`.
     before: Option<Progress>,
-    /// `None` once the snapshot is complete.
+    /// The progress after this step. `None` if the snapshot is then complete.
     after: Option<Progress>,
     lacking: Vec<Version>,
 }
@@ -188,7 +191,7 @@ pub(super) async fn selected_by(
     Ok(objects)
 }
 
-/// Queues the blobs of these objects for a region, at the priority of a backfill.
+/// Queues the blobs of these objects for a region, at a lower priority than new writes.
 pub(super) async fn queue(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

@@ -22,8 +22,8 @@ use crate::model::{Bucket, BucketId};
 use crate::objects::locks;
 use crate::sql::{Dialect, Reads, Statement, Tx, values};
 
-/// Minimum age of a moment that can be read, because a cut with an earlier time may still be
-/// committing.
+/// Minimum age of a time at which a bucket can be read. A cut with an earlier time may still be
+/// committing, so a read of a more recent time might not be repeatable.
 const SETTLE_MS: u64 = 10_000;
 
 /// A cut of a bucket.
@@ -82,9 +82,10 @@ macro_rules! is_users_cut {
     };
 }
 
-/// Whether the row `$cuts` is a safe point, is being checked to become one, or was one when a
-/// region was forgotten. The later cuts that existed at that time also match, because they may have
-/// newer objects that survived.
+/// Whether the row `$cuts` is needed for recovering from the loss of a region. That is true of a
+/// safe point, and of a cut that is being checked to become one. It is also true of a *loss
+/// snapshot*, a safe point that was saved when an operator gave up a region. The later cuts that
+/// existed at that time match too, because they may have newer objects that survived.
 macro_rules! is_point {
     ($cuts:literal) => {
         concat!(
@@ -248,7 +249,10 @@ pub(super) async fn drop_unneeded(
         is_point!("cuts"),
         " ORDER BY cut LIMIT $4"
     );
-    // Versions that only a safe point needs from now on must stop counting towards a size limit.
+    // Each dropped cut schedules a check of the undo log up to the next cut. If history has a size
+    // limit, that check extends past cuts that only safe points need. It then also finds the
+    // versions that only a safe point needs from now on, which must stop counting towards the
+    // limit.
     let has_limit = u64::from(history.settings.max_bytes.is_some());
     let rows = tx
         .fetch(

@@ -16,7 +16,7 @@ use crate::sql::{Tx, values};
 
 /// The keys that were written between two cuts, from one page of the undo log.
 pub(super) struct WrittenKeys {
-    /// Includes the keys whose two objects are equivalent.
+    /// One entry per written key, even if its objects in the two cuts are equivalent.
     pub(super) entries: Vec<DiffEntry>,
     pub(super) rows: u64,
     pub(super) next: Option<DiffCursor>,
@@ -34,7 +34,8 @@ pub(super) async fn written(
     let (first, until) = (from.cut().min(to), from.cut().max(to));
     let start = DiffCursor::before(first);
     let after = after.filter(|it| it.cut >= first).unwrap_or(&start);
-    // A key is reported at its first row, which stays as long as the earlier cut does.
+    // A key may have several rows between the two cuts. It is reported only at the first, which is
+    // not pruned while the earlier cut exists.
     let sql = concat!(
         "SELECT key, cut, (SELECT first.cut FROM history AS first WHERE first.bucket_id = $2 AND first.key = page.key \
          AND first.cut >= $1 ORDER BY first.key, first.cut LIMIT 1) AS first_cut FROM ",
@@ -78,7 +79,8 @@ pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Resul
         let differs = match (&entry.from, &entry.to) {
             (None, None) => false,
             (Some(from), Some(to)) if are_alike(from, to) => {
-                // If the same content was written twice, only one of the versions may be lost.
+                // The same content was written twice. The two versions still differ if the bytes of
+                // only one were lost with a region.
                 from.uid != to.uid
                     && tx.has_regions()
                     && copying::table::has_lost(tx, &from.uid).await?
@@ -91,8 +93,8 @@ pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Resul
     Ok(differing)
 }
 
-/// Compares two objects, ignoring the storage class. A transition changes the class in place, so it
-/// is not part of a cut.
+/// Compares two objects, ignoring the storage class. A lifecycle transition changes the class of a
+/// version in place, so cuts do not preserve it.
 fn are_alike(a: &Version, b: &Version) -> bool {
     let compared = |it: &Version| Attributes {
         storage_class: None,

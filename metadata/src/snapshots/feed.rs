@@ -1,9 +1,12 @@
 //! Change feeds, from which clients pull a bucket's changes.
 //!
-//! A feed is a consumer of the change log, named `feed/BUCKET/START`, that trails by the feed's
-//! retention. A cursor is a position in the log, and is valid until that consumer passes it. A
-//! restore or move of the metadata renumbers the log, so it deletes these consumers. The history
-//! worker's periodic review then starts new ones, and old cursors are rejected.
+//! The change log keeps its rows until all registered *consumers* have passed them. Each feed has a
+//! consumer, named `feed/BUCKET/START`, that stays behind the log's end by the feed's retention
+//! time. A client's cursor is a position in the log, and is valid until that consumer passes it.
+//!
+//! A restore or move of the metadata renumbers the log, so it deletes these consumers. The
+//! background worker `history` then creates new ones with another `START`, and old cursors are
+//! rejected.
 
 use holdfast_metadata_macros::query;
 

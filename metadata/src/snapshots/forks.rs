@@ -173,8 +173,8 @@ impl Apply for Inherit {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // While the fork is attached, its base's cut is kept, and so are the slices of these
-        // objects.
+        // These objects were read in an earlier transaction, but their data still exists if the
+        // bucket is still a fork. Its base's cut is kept until then, and with it the objects' data.
         let fork = buckets::commands::lock_by_id(tx, self.fork).await?;
         let Some(fork) = fork.filter(|it| it.mode.is_fork() && !self.objects.is_empty()) else {
             return Ok(());
@@ -204,8 +204,9 @@ impl Apply for Inherit {
     }
 }
 
-/// Generates a time-ordered uid for an inherited, imported or replicated version. Its UUID version
-/// marks that the change log need not have a row for it.
+/// Generates a time-ordered uid for an inherited, imported or replicated object version. The UUID's
+/// version field is set to `Custom`, which marks an object that need not have a row in the change
+/// log.
 pub(crate) fn inherited_uid() -> Uuid {
     let ordered = uuid::Builder::from_bytes(Uuid::now_v7().into_bytes());
     ordered.with_version(uuid::Version::Custom).into_uuid()
@@ -286,9 +287,9 @@ pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     let Some(fork) = fork.filter(|it| it.mode.is_fork()) else {
         return Ok(());
     };
-    // The fork can't change now, and its base's cut never does. This could miss an object only if
-    // the base is itself a fork that is detached meanwhile, and the base then keeps a copy of that
-    // object.
+    // The following reads need no database snapshot. The fork is locked, and its base's cut never
+    // changes. They could miss an object only if the base is itself a fork that is detached
+    // meanwhile, and the base then keeps a copy of that object.
     let (view, mut from) = (View::of_cut(tx, bucket, PRESENT).await?, Some(Vec::new()));
     while let Some(key) = from {
         let (objects, next) = listing::walk(tx, &view, &key, 1).await?;
@@ -300,14 +301,15 @@ pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     release_base(tx, &fork, BaseMode::None).await
 }
 
-/// The worker's next step on a fork that is not attached.
+/// The background worker's next step for a fork that is being detached or deleted.
 pub(crate) enum ForkStep {
     /// Copies objects into the fork, and continues at the given key.
     Detach(Inherit, Vec<u8>),
     /// Releases the base of a fork that inherits nothing.
     Release(BucketId),
-    /// Removes the fork's objects if it is being deleted, then its `fork_keys` and its row, and
-    /// finally the bucket of a deleted fork.
+    /// Cleans up after the base was released. Removes the fork's objects if it is being deleted,
+    /// and then its `fork_keys`. The last step removes its row in `forks`, and the bucket of a
+    /// deleted fork.
     Clean(BucketId, ForkState),
 }
 
@@ -327,7 +329,8 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, fork: BucketId) -> Result<Option<ForkS
         ForkState::Detaching => {
             let view = View::of_cut(tx, fork, PRESENT).await?;
             let (objects, next) = listing::walk(tx, &view, &row.bytes(1)?, OBJECTS_AT_ONCE).await?;
-            // Read again, because a listing accepts a damaged row.
+            // Read the objects again by key. A listing tolerates a damaged row, which must not be
+            // copied.
             let keys: Vec<_> = objects
                 .into_iter()
                 .filter(|it| it.bucket != fork)
@@ -400,7 +403,8 @@ async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
         .map(drop)
 }
 
-/// Deletes the next objects of a fork, which has no other versions, and returns how many.
+/// Deletes the next objects of a fork, and returns how many. A fork has no noncurrent versions, so
+/// this empties it.
 async fn delete_objects(tx: &mut Tx<'_>, fork: &Bucket) -> Result<usize> {
     let sql = "SELECT key FROM versions WHERE bucket_id = $1 ORDER BY key LIMIT $2";
     let rows = tx.fetch(sql, values![fork.id.0, OBJECTS_AT_ONCE]).await?;

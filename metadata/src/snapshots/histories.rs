@@ -36,9 +36,10 @@ pub(crate) struct HistoryRow {
     pub(super) window_cut: Option<u64>,
     pub(super) schedule_due_ms: Option<u64>,
     pub(super) review_due_ms: Option<u64>,
-    /// The removed versions that only history holds.
+    /// The deleted or overwritten versions whose data is kept only for snapshots, forks or the
+    /// window.
     pub(super) kept: KeptVersions,
-    /// Versions that only safe points hold. They count towards no limit.
+    /// The versions whose data is kept only for safe points. They count towards no size limit.
     pub(super) kept_for_points: KeptVersions,
 }
 
@@ -178,7 +179,7 @@ pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, Hi
     bucket.check_allows(Capability::History)?;
     let history = bucket.mode.history.max(HistoryMode::On);
     bucket.mode = bucket.set_mode(tx, |it| it.history = history).await?;
-    // The review switches it off again if no cut follows.
+    // Schedule a review, which switches history off again if no cut is taken by then.
     let review_due_ms = tx.now_ms() + 60_000;
     tx.execute(
         "INSERT INTO histories (bucket_id, settings, last_cut, confirmed_cut, confirmed_ms, review_due_ms, \
@@ -265,7 +266,7 @@ impl SetHistory {
 /// holds the bucket's lock exclusively and is deleting the bucket.
 pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let row = HistoryRow::lock(tx, bucket).await?;
-    // The report of the last restore outlives the history.
+    // The bucket may have the report of a restore even if its history has ended since.
     let sql = "DELETE FROM restores WHERE bucket_id = $1";
     tx.execute(sql, values![bucket.0]).await?;
     let Some(mut row) = row else {

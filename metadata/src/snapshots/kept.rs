@@ -1,13 +1,17 @@
-//! The table `kept_versions`: removed versions that keep their slices while history may refer to
-//! them.
+//! The table `kept_versions`: deleted or overwritten object versions whose data is kept because a
+//! past state of the bucket may still need it.
 //!
-//! `history` is the undo log behind snapshots and safe points (a bucket's last fully replicated
-//! state). A *slice* is a version's or part's reference to a byte range of a blob. To *release* a
-//! version drops its slices, so that its blobs can be deleted.
+//! The table `history` is the undo log behind snapshots and *safe points* (a bucket's last fully
+//! replicated state in a region). A *slice* is a version's or part's reference to a byte range of a
+//! blob. *Releasing* a version drops its slices, so that its blobs can be deleted.
 //!
-//! A writer never decides whether history needs a version. It inserts a row that is due for a
-//! check. A removed version gets no new rows in `history`, so the worker can release it once none
-//! are left. The worker's check and the pruning of `history` both hold the bucket's [`HistoryRow`].
+//! A write that removes a version does not check whether history needs it. It only inserts a row
+//! here, marked `is_due` for a check by the background worker. A removed version gets no new rows
+//! in `history`, so the worker can release it once none are left. The worker's check and the
+//! deletion of rows from `history` both hold the lock on the bucket's [`HistoryRow`].
+//!
+//! The bucket has two totals of kept bytes, and `is_counted` says which includes a version: 0 for
+//! neither yet, 1 for the user's history, and 2 for versions that only safe points need.
 
 use holdfast_macros::boxed;
 use uuid::Uuid;
@@ -66,8 +70,8 @@ pub(crate) fn keep_version(uid: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Keeps a fallback that the same transaction removes afterwards, if history refers to it. Returns
-/// whether it does.
+/// Keeps a fallback (an overwritten version that was retained for a lagging region) that the same
+/// transaction removes afterwards, if history refers to it. Returns whether it does.
 pub(crate) async fn keep_fallback(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
     let sql = keep_from!(
         "fallbacks WHERE uid = $1 AND EXISTS (SELECT 1 FROM history WHERE history.uid = $1)"

@@ -1,10 +1,11 @@
 //! Tracks the last ACL, tags and encryption of a deleted key, which restrict the object that a
 //! restore brings back.
 //!
-//! The undo log `history` has only the states at *cuts*, the moments that snapshots capture. A
-//! version's state at its removal is in `kept_versions`, but that row is released unless history
-//! refers to it. The state then passes to the key's previous kept version, as the member
-//! `successor` of its attributes.
+//! The undo log `history` has only the states at *cuts*, the moments that snapshots capture. An ACL
+//! that was narrowed between the last cut and the deletion is only in the version's row in
+//! `kept_versions`, the table of removed versions. That row is deleted (*released*) unless
+//! `history` refers to the version. Its ACL, tags and encryption are then copied to the row of the
+//! key's previous kept version, as the JSON member `successor` of its attributes.
 
 use std::collections::BTreeMap;
 
@@ -71,8 +72,8 @@ pub(super) async fn of_deleted(
     }
     let states = rows.iter().map(|row| LastState::read(row, 0));
     let states = states.collect::<Result<Vec<_>>>()?;
-    // For the same version, the state in history is the oldest. It comes first, and `max_by_key`
-    // returns the last of equal elements.
+    // If several rows describe the same version, the one from `history` has the oldest state and
+    // must lose. It comes first, and `max_by_key` returns the last of equal elements.
     Ok(states
         .into_iter()
         .max_by_key(|it| it.sequence)

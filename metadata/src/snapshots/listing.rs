@@ -54,6 +54,7 @@ pub(crate) struct Listing {
     from: Option<Vec<u8>>,
     /// The number of rows in the next range.
     rows: usize,
+    /// Whether the listing has just met a folder, so that a skip scan should find the next entries.
     is_among_folders: bool,
     cut: Option<u64>,
     /// Whether the page may end early.

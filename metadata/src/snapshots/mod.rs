@@ -8,9 +8,10 @@
 //! current version. No object bytes are copied. See
 //! `docs/internals/adr/0024-history-is-an-undo-log.md` for the ordering rules.
 //!
-//! Repair, scrub, re-encoding and key rotation cover the objects that only history holds, and
-//! lifecycle transitions skip them. The transition of a live object also shows in the past states
-//! and forks that have it, and does not lower their redundancy.
+//! Objects that exist only in past states are still repaired, scrubbed, re-encoded and covered by
+//! key rotation. Lifecycle transitions to another storage class skip them. The transition of a live
+//! object also applies to the past states and forks that have it, but does not lower their
+//! redundancy.
 
 pub(crate) mod base_denies;
 pub(crate) mod copies;

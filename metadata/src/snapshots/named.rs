@@ -93,7 +93,8 @@ pub(super) fn check_regions(tx: &Tx<'_>, bucket: &Bucket, regions: &[Region]) ->
     }
 }
 
-/// Deletes a snapshot's name and copies. The review drops its cut. The caller holds the bucket's
+/// Deletes a snapshot's name and the records of its copies in regions. The background worker later
+/// drops its cut, if nothing else needs it. The caller holds the lock on the bucket's
 /// [`HistoryRow`].
 pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<()> {
     let sql = "DELETE FROM snapshots WHERE bucket_id = $1 AND name = $2";
@@ -117,7 +118,7 @@ pub(super) async fn lock_bucket(
     Ok((bucket, history))
 }
 
-/// Returns a snapshot's cut, and the end of its lock if that has not passed.
+/// Returns a snapshot's cut, and the time until which it is locked, if it still is.
 async fn find(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<(Cut, Option<u64>)> {
     let number = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
     let sql = "SELECT locked_until_ms FROM snapshots WHERE bucket_id = $1 AND name = $2 AND locked_until_ms > $3";

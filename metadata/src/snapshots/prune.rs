@@ -5,8 +5,10 @@
 //! table `history` is an undo log: it saves a key's old state at the key's first change after a
 //! cut.
 //!
-//! A row is needed while some cut is later than the key's previous row and not later than the row
-//! itself. Dropping a cut therefore affects only the rows from that cut up to the next cut.
+//! A key's state at a cut is its first row at or after that cut. So a row is needed while some cut
+//! is later than the key's previous row and not later than the row itself. Dropping a cut therefore
+//! affects only the rows from that cut up to the next cut. The table `dropped_cuts` lists the
+//! ranges that are still to be checked.
 
 use holdfast_macros::boxed;
 
@@ -72,7 +74,8 @@ impl Apply for Prune {
                 return Ok(());
             }
         }
-        // Without a window, the review may now switch history off.
+        // The bucket's history may be unused now, unless it has a time window. Have the background
+        // worker check that, and switch history off.
         match history.filter(|it| it.window_cut.is_none()) {
             Some(mut history) => history.save_for_review(tx).await,
             None => Ok(()),
@@ -114,7 +117,8 @@ impl Prune {
             .await?;
         let (mut unneeded, mut uids) = (Vec::new(), Vec::new());
         for row in &rows {
-            // 0: unneeded; 1: needed; 2: needed, but its version is in the wrong total.
+            // 0: unneeded; 1: needed; 2: needed, but its version's size must move between the
+            // bucket's total for snapshots and its total for safe points (see `kept.rs`).
             let need = row.number(3)?;
             if need == 0 {
                 unneeded.push((bucket, hex::encode(row.bytes(0)?), row.number(1)?));

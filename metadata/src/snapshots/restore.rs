@@ -1,12 +1,14 @@
 //! Restores a bucket to a *cut*: a numbered past state, such as a snapshot. The job applies the
 //! differences between the cut and the present as ordinary copies and deletes.
 //!
-//! It first takes a snapshot, and then walks the diff between the two cuts, which never changes.
-//! Each step writes some keys and its position in one transaction. A key that was written after the
-//! snapshot is left unchanged.
+//! The job first takes the *undo snapshot* of the present state. It then walks the differences
+//! between the restored cut and that snapshot, which never change. Each step writes some keys and
+//! the job's position in one transaction. A key that a client wrote after the undo snapshot is left
+//! unchanged.
 //!
-//! The first walk deletes and the second copies, so that objects that were moved to other keys fit
-//! within a quota.
+//! The differences are walked twice. The first walk frees space: it deletes new objects, and
+//! restores those that get smaller. The second restores the others. An object that was moved to
+//! another key is therefore never counted twice against the bucket's quota.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
@@ -44,7 +46,8 @@ const COUNTED_AT_ONCE: usize = 20_000;
 
 const MAX_SKIPPED_KEYS: usize = 100;
 
-/// A restore shares the old bytes, so it can't encrypt them.
+/// The reason for skipping a key whose object was encrypted since. A restore only refers to the old
+/// bytes again, so it can't encrypt them.
 const ENCRYPTED_SINCE: &str = "it was encrypted since, or got another key. Copy it from the snapshot with that \
                                encryption, or restore with --old-access";
 
@@ -54,7 +57,7 @@ struct Progress {
     #[serde(flatten)]
     restore: Restore,
     principal: Option<String>,
-    /// The position of the count, and then of each walk.
+    /// The position in the undo log: first while its rows are counted, and then in each walk.
     after: DiffCursor,
     /// Whether this is the first walk, which frees quota.
     is_deleting: bool,
@@ -178,7 +181,7 @@ impl Apply for RestoreRequest {
     }
 }
 
-/// Names the undo snapshot. Two restores within a second get the names of consecutive seconds.
+/// Names the undo snapshot after the current second, or after the next one whose name is free.
 async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName> {
     let mut at_ms = tx.now_ms();
     loop {

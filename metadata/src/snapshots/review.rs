@@ -1,5 +1,6 @@
-//! The worker's review of a bucket. It applies the retention of schedules and the window, checks
-//! the size limit, and ends an unused history.
+//! The *review*, a background worker's periodic pass over a bucket with history. It deletes the
+//! snapshots and cuts that have expired, checks the history's size limit, and switches an unused
+//! history off.
 //!
 //! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
 //! *schedule* takes snapshots periodically. A history *window* keeps a cut for each recent second
@@ -45,9 +46,10 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         Work::Fork,
         Work::Copy,
     ];
-    // Pruning and checks skip through their indexes, so idle buckets cost nothing. Their order is
-    // random, so that busy buckets can't starve others. Restores, forks and copies take a few
-    // buckets in a fixed order, and further buckets wait until those are done.
+    // Pruning and the checks of kept versions find their buckets by a skip scan of an index, so
+    // idle buckets cost nothing. They take buckets in random order, so that busy buckets can't
+    // starve others. Restores, forks and copies take a few buckets in a fixed order, and further
+    // buckets wait until those are done.
     let sql = "WITH RECURSIVE pruned (bucket_id) AS (SELECT MIN(bucket_id) FROM dropped_cuts UNION ALL \
         SELECT (SELECT MIN(later.bucket_id) FROM dropped_cuts AS later WHERE later.bucket_id > pruned.bucket_id) \
         FROM pruned WHERE bucket_id IS NOT NULL), \
@@ -105,7 +107,7 @@ impl Apply for Review {
         let is_timed = history.settings != HistorySettings::default();
         history.review_due_ms = match has_more {
             true => Some(0),
-            // An outdated bucket is reviewed again, in case `update_flags` fails.
+            // A bucket with outdated flags is reviewed again, in case `update_flags` fails.
             false => (is_timed || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
         };
         history.save(tx).await?;
@@ -144,7 +146,8 @@ async fn expire(tx: &mut Tx<'_>, history: &HistoryRow, schedule: &Schedule) -> R
     Ok(rows.len())
 }
 
-/// Whether the bucket has no settings, no cuts, no safe points and nothing left to prune.
+/// Whether the bucket has no history settings, no cuts, no kept versions, no safe points (the cuts
+/// that track replication to regions) and nothing left to prune.
 async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
     let sql = "SELECT 1 WHERE EXISTS (SELECT 1 FROM cuts WHERE bucket_id = $1) \
                OR EXISTS (SELECT 1 FROM dropped_cuts WHERE bucket_id = $1) \
@@ -163,7 +166,8 @@ pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
     let mut mode = history.mode();
     if is_unused(tx, &history).await? {
         mode = HistoryMode::Off;
-        // Cut numbers begin at 1 again, so no row of an earlier cut may stay.
+        // If history is switched on again, its cut numbers restart at 1. So no row with an old cut
+        // number may stay.
         for sql in [
             "DELETE FROM histories WHERE bucket_id = $1",
             "DELETE FROM cut_ranges WHERE bucket_id = $1",

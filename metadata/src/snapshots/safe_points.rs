@@ -1,13 +1,14 @@
-//! Safe points: for each replicated bucket and region, the newest cut of which the region has every
-//! selected object.
+//! Safe points. A bucket's *safe point* in a region is its newest past state of which that region
+//! has all the objects that the policies send there.
 //!
 //! A *cut* is a numbered, consistent state of a bucket. The *undo log* (the table `history`) saves
 //! each key's old state, so that past cuts stay readable. If a region is lost, objects are
 //! recovered from the points of the others.
 //!
-//! A point is an unnamed cut. A row of `safe_points` holds at most two: the current point and the
-//! next. The next point is kept until all its objects have arrived, so the point advances even if
-//! every object is deleted before it is copied.
+//! A point is a cut without a snapshot name. The table `safe_points` has a row for each bucket and
+//! region, with at most two cuts: the current point, and the *next* point, whose objects are still
+//! being copied. The next point keeps its objects until all have arrived, even if clients delete
+//! them meanwhile. So the point advances even if every object is deleted before it is copied.
 //!
 //! - Rows change under their bucket's [`HistoryRow`], and exist only while the bucket's writes keep
 //!   the undo log.
@@ -96,9 +97,10 @@ macro_rules! changes_since {
     };
 }
 
-/// The `as_of_ms` of the row `safe_points`, raised to the bucket's first change since the point, so
-/// that an idle bucket's point does not age. `$1` is the current time, and `$2` the allowed clock
-/// skew.
+/// The time up to which the point of the row `safe_points` has all writes. It is the stored
+/// `as_of_ms`, raised to the bucket's first change since the point, or to the present if there was
+/// none. An idle bucket's point therefore does not age. `$1` is the current time, and `$2` the
+/// allowed clock skew.
 macro_rules! as_of_ms {
     ($limit:literal) => {
         concat!(
@@ -183,8 +185,10 @@ pub(super) async fn cut_in(tx: &mut Tx<'_>, bucket: &Bucket, region: &Region) ->
     }
 }
 
-/// If the cut is a safe point, schedules a recount of its versions. Naming or forking the cut moves
-/// them between the totals of history and of points. The caller holds the bucket's [`HistoryRow`].
+/// If the cut is a safe point, schedules a recount of the removed versions that it keeps. A bucket
+/// has one total for versions that the user's snapshots and forks need, and one for those that only
+/// safe points need. Adding or deleting a snapshot or fork of this cut moves versions between the
+/// two. The caller holds the lock on the bucket's [`HistoryRow`].
 pub(super) async fn recount(tx: &mut Tx<'_>, cut: Cut) -> Result<()> {
     let sql = concat!(
         "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) \
@@ -236,7 +240,7 @@ async fn name_cut(tx: &mut Tx<'_>, cut: Cut, name: &SnapshotName) -> Result<bool
     named.insert(tx, cut).await
 }
 
-/// Drops a bucket's points. The review frees their space.
+/// Drops a bucket's points. The background worker frees their space later.
 pub(crate) async fn drop_all(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     request_review(tx, bucket).await?;
     let sql = "DELETE FROM safe_points WHERE bucket_id = $1";
@@ -255,8 +259,8 @@ pub(crate) async fn drop_unless_user_history(tx: &mut Tx<'_>, bucket: BucketId) 
     drop_all(tx, bucket).await.map(|()| true)
 }
 
-/// Drops the points of a bucket that is being deleted. Also deletes its loss snapshots, unless they
-/// were locked since.
+/// Drops the points of a bucket that is being deleted. Also deletes the snapshots that were saved
+/// automatically at the loss of a region, unless an operator has locked them since.
 pub(super) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     drop_all(tx, bucket).await?;
     let sql = concat!(

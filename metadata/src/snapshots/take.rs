@@ -1,9 +1,11 @@
-//! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for
-//! the further steps.
+//! The commands that begin new cuts of buckets: for a snapshot that a user requests, and for
+//! windows and schedules. A cut that is begun here is not readable yet. The caller must wait for
+//! the bucket's running writes, and then *confirm* the cut. See `cuts.rs` for those steps.
 //!
 //! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
 //! history *window* keeps a cut for each recent second with writes. A *schedule* takes snapshots
-//! periodically.
+//! periodically. All three need the bucket's *history* to be on, so that its writes keep an undo
+//! log. The bucket's [`HistoryRow`] holds its history settings, and is the lock on its cuts.
 
 use holdfast_macros::boxed;
 
@@ -22,11 +24,13 @@ use crate::sql::{Tx, values};
 /// Minimum time between two cuts of a window.
 const WINDOW_STEP_MS: u64 = 800;
 
-/// Schedules are checked at least this often, so that a clock that was ahead delays none for long.
+/// Maximum time until a bucket's schedules are checked again, even if the next snapshot is due much
+/// later. A stored due time that is over twice this far ahead must come from a clock that was
+/// wrong, so `due` treats it as due now. A wrong clock therefore can't postpone snapshots for long.
 const SCHEDULE_CHECK_MS: u64 = 60_000;
 
 /// Begins the snapshot's cuts and returns them in bucket order. Fails with `SourceChanged` if
-/// history is off in one of the buckets.
+/// history is off in one of the buckets. The caller then switches it on and retries.
 #[boxed]
 impl Apply for NewSnapshot {
     type Outcome = Vec<Cut>;
@@ -49,7 +53,9 @@ impl Apply for NewSnapshot {
             named::check_regions(tx, &bucket, &self.regions)?;
             let history = HistoryRow::lock(tx, bucket.id).await?;
             let mut history = history.ok_or(MetadataError::SourceChanged)?;
-            // The row outlives safe points that were dropped for an import.
+            // A `HistoryRow` does not prove that history is on. Starting an import into a
+            // replicated bucket switches its history off, but the row stays until the background
+            // worker has cleaned up.
             if !require_bucket(tx, bucket.id).await?.mode.has_history() {
                 return Err(MetadataError::SourceChanged);
             }
@@ -79,8 +85,9 @@ impl Apply for NewSnapshot {
     }
 }
 
-/// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while
-/// that is held.
+/// Reads the bucket again, and fails if it was deleted or is being deleted. Call this after locking
+/// its [`HistoryRow`], because the bucket may have been deleted during the wait for that lock.
+/// Deleting a bucket takes the same lock, so the bucket then exists until the transaction ends.
 pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
     let found = buckets::queries::of_id(tx, bucket)
         .await?
@@ -88,7 +95,8 @@ pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
     found.ok_or(MetadataError::NoSuchBucket)
 }
 
-/// Whether the row `histories` needs a cut for its window at the time `$1`.
+/// Whether the row `histories` needs a cut for its window at the time `$1`: the bucket has changed
+/// since its last cut, and that cut was confirmed more than `$2` milliseconds ago.
 macro_rules! is_window_due {
     () => {
         concat!(
@@ -99,8 +107,8 @@ macro_rules! is_window_due {
     };
 }
 
-/// Returns the sorted buckets that need a cut or have an unconfirmed cut, and whether any bucket
-/// has a window or a schedule.
+/// Returns up to 50 buckets, sorted by id, that need a cut or have an unconfirmed cut. Also returns
+/// whether any bucket has a window or a schedule.
 pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
     let sql = concat!(
         "SELECT * FROM (SELECT bucket_id FROM histories WHERE confirmed_cut < last_cut \
@@ -122,8 +130,9 @@ pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
     Ok((buckets, is_any_timed))
 }
 
-/// Begins the cuts that windows and schedules need. Returns all unconfirmed cuts, including
-/// abandoned ones.
+/// Begins the cuts that the windows and schedules of these buckets need. Returns the newest cut of
+/// each bucket if it is unconfirmed, for the caller to confirm. That includes a cut that another
+/// process began but never confirmed, for example because it crashed.
 pub(crate) struct BeginDueCuts(pub(crate) Vec<BucketId>);
 
 #[boxed]
@@ -150,6 +159,8 @@ impl Apply for BeginDueCuts {
     }
 }
 
+/// Begins a cut for each of the bucket's schedules that is due. If there is none, begins one for
+/// the window if that is due. Also sets the time of the next check of the schedules.
 async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
     let (now_ms, mut is_cut) = (tx.now_ms(), false);
     let schedules = history.settings.schedules.clone();

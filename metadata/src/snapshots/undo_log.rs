@@ -50,9 +50,9 @@ pub(crate) async fn read_newest(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Afte
     AfterCut::read(bucket, row)
 }
 
-/// Records the key's state, unless it has changed since the cut. The statement must run under the
-/// key's lock, and before those that change the `visible` version. `None` if the bucket has no
-/// history.
+/// Saves the key's current state in the undo log, unless an earlier change since the cut has
+/// already done so. The statement must run under the key's lock, and before those that change the
+/// `visible` version. Returns `None` if the bucket has no history.
 pub(crate) fn record<'w>(
     writing: &Writing<'w>,
     visible: Option<&'w Uuid>,
@@ -100,8 +100,8 @@ macro_rules! history_columns {
 }
 pub(super) use history_columns;
 
-/// Reads a version that history refers to. Its rows differ only in their tags, ACL and storage
-/// class.
+/// Reads a version that history refers to. Any of its rows will do, because they differ only in
+/// their tags, ACL and storage class.
 pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
     Statement::new(
         concat!(

@@ -72,7 +72,8 @@ impl View {
             None => Ok(PRESENT),
         };
         match cut {
-            // Another bucket may have this name by now.
+            // The point is missing because the bucket was deleted. Report that, because the error
+            // names the bucket, and another bucket may have this name by now.
             Err(MetadataError::History(_))
                 if buckets::queries::of_id(tx, bucket.id).await?.is_none() =>
             {
@@ -137,7 +138,8 @@ impl View {
         self.0.len()
     }
 
-    /// Returns the objects of these keys. Each has the `bucket` of its layer.
+    /// Returns the objects of these keys. The field `bucket` of an inherited object is the base
+    /// that it comes from.
     pub(crate) async fn objects(&self, tx: &mut Tx<'_>, keys: &[Vec<u8>]) -> Result<Objects> {
         const KEY: &[Column] = &[Column::Bytes("wanted")];
         /// Builds the SQLite and the PostgreSQL statement that look up one row of `$table` for each

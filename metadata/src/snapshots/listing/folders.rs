@@ -48,6 +48,8 @@ macro_rules! skip_scan {
     };
 }
 
+/// The lowest key after the entry of `page.name`: after its whole folder if the key has a
+/// delimiter, and otherwise directly after the key.
 macro_rules! behind_on_sqlite {
     () => {
         "CAST(CASE WHEN instr(substr(page.name, $3), $4) > 0 \

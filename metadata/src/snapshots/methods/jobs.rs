@@ -24,8 +24,9 @@ use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
 const BUCKETS_AT_ONCE: usize = 4;
 
 impl Metadata {
-    /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run
-    /// see [`Self::diff`].
+    /// Starts restoring a bucket to a past state. It first takes a snapshot with which the restore
+    /// can be undone, and leaves the rest to the background worker. For a dry run see
+    /// [`Self::diff`].
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -100,9 +101,9 @@ impl Metadata {
         run_query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
     }
 
-    /// Makes the objects that a fork inherits under these keys its own. This must come before every
-    /// command that changes a key of a fork, and before the lookups for it. It does nothing in
-    /// other buckets.
+    /// Copies the metadata of the objects that a fork inherits under these keys into the fork. Call
+    /// this before every command that changes a key of a fork, and before the lookups that prepare
+    /// such a command. It does nothing in other buckets.
     #[boxed]
     pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
         for keys in keys
@@ -147,8 +148,8 @@ impl Metadata {
         failure.filter(|_| done == 0).map_or(Ok(done), Err)
     }
 
-    /// Runs a bucket's work sequentially. Pruning must not overlap the bucket's review, which may
-    /// drop a cut whose writers the pruning has not waited for.
+    /// Runs a bucket's work sequentially. Pruning first waits for running writes, which may still
+    /// add rows for the dropped cuts. A concurrent review could drop another cut after that wait.
     async fn work_sequentially(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
         let mut outcomes = Vec::new();
         for work in works {

@@ -2,9 +2,9 @@
 //! reached a region. A *cut* is a numbered, consistent state of the bucket. A changed bucket gets a
 //! new cut, the *next point*, which replaces the safe point once the region has all its objects.
 //!
-//! The check walks the keys written since the point, or all keys if there is no point. It waits at
-//! the first page with a missing object. Writes queue their own copies, so the check queues only
-//! copies that are not already pending.
+//! A *check* finds out whether those objects have arrived. It walks the keys written since the safe
+//! point, or all keys if there is none, and waits at the first page with a missing object. Writes
+//! queue their own copies, so the check queues only copies that are not already pending.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
@@ -31,8 +31,8 @@ use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 /// Minimum time between two cuts for one point. Each cut costs about as much as three small PUTs.
 const INTERVAL_MS: u64 = 5000;
 
-/// Number of buckets that get a cut in one round. With more than five times as many busy buckets,
-/// their points fall behind.
+/// Number of buckets that get a cut in one round of the worker. With more than five times as many
+/// busy buckets, each gets a cut less often than `INTERVAL_MS` allows.
 const BUCKETS_AT_ONCE: usize = 20;
 
 pub(super) const OBJECTS_AT_ONCE: usize = 1000;
@@ -182,7 +182,8 @@ pub(crate) struct CheckStep {
     /// `None` once all objects of the cut have arrived.
     after: Option<Progress>,
     unqueued: Vec<Version>,
-    /// Whether the cut can never be completed, although a later cut may.
+    /// Whether the cut is given up, because one of its objects can never arrive. A later cut
+    /// without that object may succeed.
     is_abandoned: bool,
 }
 
@@ -215,8 +216,8 @@ static LACKING: ListSql = ListSql::new(
     ),
 );
 
-/// Selects the objects that were deleted or replaced and that no other region can read. An outage
-/// records no damage, so it does not count.
+/// Selects the objects that can never arrive: they were deleted or replaced, and no other region
+/// has a readable copy. A region that is merely offline still counts as having its copy.
 static UNRECOVERABLE: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(

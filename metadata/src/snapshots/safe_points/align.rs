@@ -3,8 +3,10 @@
 //!
 //! A *safe point* is the newest state of a bucket whose objects have all reached a region.
 //!
-//! While any region is offline, a point that is no longer wanted is kept without advancing. An
-//! operator removes a lost region's rules before forgetting it, and then needs the point.
+//! While any region is offline, a point that is no longer wanted is kept without advancing. Its row
+//! has an empty `selection`. The reason is that an operator must remove a lost region's replication
+//! rules before giving the region up (`region forget`), and needs the points afterwards to recover
+//! objects.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +59,8 @@ fn wanted(
                 .iter()
                 .filter(|it| it.region == *region);
             let rules = Vec::from_iter(rules.map(|it| (&it.filter, it.from_ms)));
-            // Any policy can be an object's storage class.
+            // Include the filters of all policies that name the region, because an object can
+            // choose any policy as its storage class.
             let filters = policies.naming(region).map(|it| (&it.name, &it.filters));
             let filters = BTreeMap::from_iter(filters);
             let selection = match filters.get(&bucket.policy) {

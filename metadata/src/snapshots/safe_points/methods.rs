@@ -44,18 +44,20 @@ impl Metadata {
         Ok(was_right)
     }
 
-    /// Takes the cuts that become the next points of these buckets.
+    /// Takes a new cut of each of these buckets, as the candidate for its next safe point.
     ///
     /// # Errors
-    /// If the database fails. The worker `history-cuts` confirms a cut that is left behind.
+    /// If the database fails. A cut that was begun but not made readable is then finished by the
+    /// worker `history-cuts`.
     #[boxed]
     pub async fn begin_safe_points(&self, buckets: Vec<BucketId>) -> Result<()> {
         let cuts = self.run(BeginPoints(buckets)).await?;
         self.confirm_cuts(cuts).await
     }
 
-    /// Checks another batch of a bucket's next point, and makes it the current point once the
-    /// region has all of it.
+    /// Checks whether the region has another batch of the objects of the bucket's next point, the
+    /// cut that is to replace its safe point. Once the region has all of them, that cut becomes the
+    /// safe point.
     ///
     /// # Errors
     /// If the database fails.
@@ -90,7 +92,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Gives each of these keys its newest surviving object, if its current one is lost.
+    /// Gives each of these keys its newest surviving object, if the bytes of its current object
+    /// were lost with a region.
     ///
     /// # Errors
     /// `NoSuchBucket`. It may be repeated.

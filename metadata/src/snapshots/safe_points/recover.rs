@@ -4,8 +4,9 @@
 //! bucket whose objects have all reached a region. An object is *lost* if its bytes were only in a
 //! region that an operator has given up (*forgotten*).
 //!
-//! Lost objects don't block the next point. Forgetting a region therefore first saves each point
-//! that a recovery may need as a *loss snapshot*, named `loss-TIME`.
+//! Safe points keep advancing after a region is forgotten, so later points contain lost objects and
+//! are no use for a recovery. Forgetting a region therefore first saves each point that a recovery
+//! may need as a *loss snapshot*, named `loss-TIME`.
 //!
 //! A recovery restores a key's newest [survivor](super::survivors), an earlier object whose bytes
 //! still exist, if the current object is lost. On request, it also restores the snapshot's keys
@@ -83,9 +84,9 @@ pub struct LossPoint {
     pub lost: u64,
     /// The bytes that only the bucket's points hold.
     pub kept_bytes: u64,
-    /// Whether a recovery takes deleted keys from this snapshot. A snapshot from an earlier loss,
-    /// or older than an intact snapshot, would revive keys that were deleted before the last safe
-    /// point.
+    /// Whether a recovery takes deleted keys from this snapshot. It does not if the snapshot is
+    /// from an earlier loss, or if a newer loss snapshot has no lost object. Such an old snapshot
+    /// would revive keys that were deleted before the last safe point.
     pub is_used: bool,
 }
 
@@ -255,9 +256,9 @@ pub(crate) async fn refuse_if_kept(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<(
     }
 }
 
-/// Whether forgetting `region` is a new loss and not a repeated command. Once a loss is recorded,
-/// its points have been saved, and later points have lost objects. Blobs lost before `since_ms`
-/// belong to an earlier loss of the same region.
+/// Whether forgetting `region` is a new loss and not a repeated command. A repeated command must
+/// not save points again: the first one has saved them, and the points since then contain lost
+/// objects. Blobs lost before `since_ms` belong to an earlier loss of the same region.
 pub(crate) async fn is_new_loss(tx: &mut Tx<'_>, region: &Region, since_ms: u64) -> Result<bool> {
     let has_begun = "SELECT 1 FROM lost_blobs WHERE region = $1 AND lost_ms >= $2 \
                      AND lost_ms >= COALESCE((SELECT added_ms FROM regions WHERE name = $1), 0) LIMIT 1";
@@ -271,8 +272,8 @@ pub(crate) async fn is_new_loss(tx: &mut Tx<'_>, region: &Region, since_ms: u64)
 /// Returns the points in other regions whose bucket has since received an object that would be lost
 /// with `region`.
 ///
-/// A bucket's newest point is not enough, because its region may select other objects or be lost
-/// too.
+/// All such points of a bucket are returned, and not only the newest. The newest point's region may
+/// receive only some of the bucket's objects, or may be lost too.
 pub(crate) async fn points_at_risk(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -593,7 +594,9 @@ impl RecoveryStep {
             ..Origin::default()
         };
         copy_back(tx, bucket, old, read, origin).await?;
-        // An import's source may have the newer object.
+        // The bucket's changes are sent to another store, such as an import's source, which may
+        // still have the newer object that was lost here. Mark the restored version as older, so
+        // that sending it is reported as a conflict.
         let sql = "SELECT uid FROM versions WHERE bucket_id = $1 AND key = $2 AND is_current = 1 AND is_marker = 0";
         if bucket.mode.has_routes
             && let Some(row) = tx.fetch_one(sql, values![bucket.id.0, &old.key]).await?

@@ -1,8 +1,8 @@
 //! Decides which object is restored to a key after the loss of a region.
 //!
-//! An earlier object of a key can be a noncurrent version, a fallback or a row of history. The
-//! newest surviving object wins, whichever kind it is. The list of lost objects, the dry run and
-//! the recovery all call [`newest`].
+//! An earlier object of a key can be a noncurrent version, a fallback or a row of `history`, the
+//! undo log behind snapshots. The newest one whose bytes have survived wins, whichever kind it is.
+//! The list of lost objects, the dry run and the recovery all call [`newest`], so they agree.
 //!
 //! - History counts from the cut of the bucket's loss snapshot on. An older row may belong to a key
 //!   that was deleted long ago. Such a row counts only if it is newer than a fallback, because a
@@ -56,7 +56,8 @@ macro_rules! is_lost {
     };
 }
 
-/// The subquery keeps the planner from reading the placements of all blobs first.
+/// Whether the bytes of the version or fallback `$owner` still exist. The subquery keeps the
+/// planner from reading the placements of all blobs first.
 macro_rules! has_survived {
     ($owner:literal) => {
         concat!(
@@ -116,7 +117,8 @@ impl Lookup {
             has_survived!("fallbacks.uid"),
             " ORDER BY sequence DESC LIMIT 1"
         );
-        // Only a null version leaves the table `versions` without a delete.
+        // The newest surviving object in `history` that may have been overwritten. Only a version
+        // with the id `null` can be. Any other version that has left `versions` was deleted.
         const REPLACED: &str = concat!(
             "SELECT ",
             history_columns!(),
@@ -171,8 +173,8 @@ impl Lookup {
                 is_fallback,
             })
         };
-        // The sequences of a fork's base say nothing about the fork's own writes, which are all
-        // later.
+        // An inherited object is older than all of the fork's own writes. Its sequence number
+        // belongs to the base bucket and can't be compared with theirs, so use 0.
         let inherited = self
             .inherited
             .clone()
