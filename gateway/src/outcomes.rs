@@ -88,13 +88,15 @@ fn can_be_provoked(cause: &(dyn Error + 'static)) -> bool {
         || cause.downcast_ref().is_some_and(|it| !matches!(it, KmsError::Unavailable(_)))
 }
 
-/// Whether a write could not be placed as its bucket's own policy requires.
+/// Returns whether a write failed because too few drives or regions were available for its bucket's
+/// own policy. That is the store's fault, unless the request chose a storage class or commit mode.
 fn lacks_drives(error: &S3Error, head: &Parts, operation: &str) -> bool {
     let Some(cause) = error.source() else {
         return false;
     };
     let is_unplaced = match cause.downcast_ref::<TooFewDrives>() {
-        // The storage class of a part or a form is not in its headers.
+        // Only PutObject counts. The storage class of a part or a form upload is not in its
+        // headers, so it is unknown whether the client chose one.
         Some(few) => few.full == 0 && operation == OperationKind::PutObject.name(),
         None => cause.is::<RegionFailed>(),
     };

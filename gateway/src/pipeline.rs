@@ -310,8 +310,8 @@ impl Pipeline {
             response
         });
         plan.finish(&mut response).await;
-        // Also for `NAME.localhost` if that bucket does not exist, so that the header does not
-        // reveal which buckets exist.
+        // Send the region for a host `NAME.localhost` even if no such bucket exists, so that the
+        // header does not reveal which buckets exist.
         if (bucket.is_some() || self.addressing.below_localhost(head).is_some())
             && let Ok(region) = HeaderValue::from_bytes(self.region.as_bytes())
         {

@@ -62,8 +62,8 @@ pub struct Request {
 pub struct WrittenBy(pub Timestamp);
 
 impl Request {
-    /// Creates an internal request with the permissions of the first account's root key. The change
-    /// log records `name` as the access key.
+    /// Creates an internal request with the permissions of a root key of the first account, which
+    /// is the operator's. The change log records `name` as the access key.
     pub fn internal(id: &str, name: &str, received: Timestamp) -> Self {
         Self {
             id: id.into(),

@@ -1,7 +1,6 @@
 //! Protects the audit log's bucket from changes that the server makes without a client's request.
 //!
-//! Such a change is a *server copy*: a write by a replication rule, a link to another store or an
-//! import.
+//! Such a change is called a *server copy*: a write that a replication rule or an import makes.
 
 use holdfast_identity::{CHANGE_AUDIT_LOG, is_change};
 use holdfast_metadata::identity::BucketContext;
@@ -12,8 +11,8 @@ use super::check::Check;
 use super::needs::{Need, Scope, action_of};
 use crate::request::Request;
 
-/// Refuses a change by a replication rule, a link or an import. Otherwise anyone who can write to
-/// their source could change the log.
+/// Refuses a server copy that would change the audit log's bucket. Otherwise anyone who can write
+/// to the bucket that is replicated or imported could change the log.
 pub(crate) fn check_server_copy(request: &Request, kind: OperationKind) -> Result<(), S3Error> {
     let bucket = request.bucket.as_ref();
     if bucket.is_some_and(|it| it.access.holds_audit_log) && is_change(action_of(kind)) {

@@ -2,9 +2,9 @@
 //! such action with the kind of resource that it applies to.
 //!
 //! Some decisions depend on the stored version's ACL or tags, which are not loaded yet when the
-//! request's head is checked. Such an action passes *provisionally*, and is checked again after the
-//! lookup. A *past state* is the bucket as of a snapshot or an earlier time. Decisions are recorded
-//! in the request's *trail*, which becomes its audit event.
+//! request line and headers are checked. Such an action passes *provisionally*, and is checked
+//! again after the lookup. A *past state* is the bucket as of a snapshot or an earlier time.
+//! Decisions are recorded in the request's *trail*, which becomes its audit event.
 
 use std::cell::{Cell, OnceCell};
 
@@ -222,8 +222,9 @@ impl<'a> Check<'a> {
     /// Returns why an action is refused regardless of policies and ACLs, if it is. This protects
     /// metadata backups, which contain all secrets.
     pub(super) fn guard(&self, action: &str, scope: Scope) -> Option<&'static str> {
-        // A write's ETag condition reads no content, and limited keys from
-        // `holdfast admin key create` must remain able to send it.
+        // With this scope, `s3:GetObject` is needed only for a write's ETag condition, which reads
+        // no content. Limited keys from `holdfast admin key create` must remain able to send such
+        // writes.
         if scope == Scope::Key {
             return None;
         }

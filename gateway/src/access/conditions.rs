@@ -37,7 +37,9 @@ impl Conditions for Check<'_> {
                         id,
                         arn: name.arn(region),
                     },
-                    // The default key is not known here, and the alias must not evade a Deny that names it.
+                    // The request names the default KMS key by its alias, and it is not known here
+                    // which key that is. Report the value as unknown, so that the alias can't evade
+                    // a Deny that names the key.
                     None if KmsKeyName::is_default_alias(&id) => Lookup::Unknown,
                     None => Lookup::One(id),
                 }
@@ -120,11 +122,14 @@ impl Check<'_> {
             "s3:prefix" if matches!(operation, Op::CreatePin | Op::ListPins | Op::DeletePin) => {
                 readable(facts.parameter("prefix"))
             }
-            // A change feed contains all keys, so it needs permission to list with any parameters.
+            // A change feed contains all keys. An unknown value means that a permission which is
+            // limited to some prefixes does not suffice.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
             "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),
             "s3:versionid" => readable(self.version_id),
             // For a write, `If-Match: *` and `If-None-Match: "x"` don't prevent a blind overwrite.
+            // They count as absent, so that they don't satisfy a policy that requires conditional
+            // writes.
             "s3:if-match" => {
                 let deletes = matches!(operation, Op::DeleteObject | Op::DeleteObjects);
                 let value = facts.if_match.as_deref();
@@ -159,9 +164,9 @@ impl Check<'_> {
         }
     }
 
-    /// Returns the value of a key for the commit of a staged write. The write was authorized with
-    /// its headers, which are not stored. Its commit therefore passes if some values would be
-    /// allowed.
+    /// Returns the value of a condition key when a group's commit is authorized for one staged
+    /// write. The write's headers were checked when it was staged, and are not stored. So their
+    /// keys are `NeedsObject`, with which the commit passes if any value would be allowed.
     fn staged_write_key(&self, key: &str) -> Option<Lookup<'static>> {
         if self.facts().operation() != Op::CommitGroup || self.scope.get() != Scope::Key {
             return None;

@@ -18,8 +18,8 @@ use crate::request::Request;
 /// Returns the rule's author, or refuses the rule if a Deny applies to listing its keys. As at AWS,
 /// no Allow is needed.
 ///
-/// A denied caller may resubmit the `stored` rules unchanged, because a client must send them along
-/// with its own.
+/// A denied caller may resubmit the `stored` rules unchanged. The S3 API replaces all rules at
+/// once, so a client must send the existing rules along with its own.
 pub(crate) fn authorize_events(
     request: &Request,
     bucket: &BucketContext,

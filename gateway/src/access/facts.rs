@@ -3,7 +3,8 @@
 //! They are not validated yet. A value that the operation's parser will reject may be interpreted
 //! in any way, because such a request never runs.
 //!
-//! The request's *document* is its XML body, which is read only after the head is authorized.
+//! The request's *document* is its XML body. It is read only after the request line and the headers
+//! have been authorized.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

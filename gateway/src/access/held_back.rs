@@ -1,9 +1,10 @@
-//! Holds back the replication of keys to which the rule's author is now definitely denied access.
+//! Stops the replication of a key if a policy now denies that key to the user who set up the
+//! replication.
 //!
-//! A *route* is the set of a bucket's replication rules for one destination bucket, and its
-//! *author* is the user, role or account that saved them. The replication task asks here before it
-//! sends a key. A Deny that depends on a client's address or on the time stops no copy. It is only
-//! reported in `holdfast admin status`.
+//! A *route* is the set of a bucket's replication rules for one destination bucket. Its *author* is
+//! the user, role or account that saved the rules. The replication task calls this module before it
+//! sends a key. Only a Deny that certainly applies stops the key. A Deny that depends on a client's
+//! address or on the time is only reported in `holdfast admin status`.
 
 use holdfast_identity::{Identity, arn};
 use holdfast_macros::boxed;
@@ -43,7 +44,8 @@ impl PendingCopy<'_> {
         let mut destination = None;
         let author = match &plan.author {
             None => None,
-            // The destination's policy is evaluated for root at each write.
+            // The rules were saved with a root key. The destination need not be checked here,
+            // because each write evaluates its policy for the account's root.
             Some(RuleAuthor::Account) => Some(Author::from(Identity::root(
                 source.access.owner.clone(),
                 "",

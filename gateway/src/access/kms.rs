@@ -115,8 +115,8 @@ impl Conditions for KeyConditions<'_> {
 }
 
 impl KeyConditions<'_> {
-    /// Returns the object's ARN. In a fork, a Deny also matches the ARNs that the object has in the
-    /// fork's base buckets.
+    /// Returns the object's ARN. A *fork* is a writable clone of a *base* bucket. For an object in
+    /// a fork, a Deny also matches the ARNs that the object has in the base buckets.
     fn object_arn<'o>(&self, object: &'o str) -> Lookup<'o> {
         let request = self.request.request;
         let (name, key) = object

@@ -12,8 +12,9 @@
 //! A refusal tells the client the action and the resource. Its cause, which names the deciding
 //! statement, goes only to the log.
 //!
-//! A *past state* is a bucket as of a snapshot or an earlier time. A *released* limited key is one
-//! from `holdfast admin key create`, whose behavior dates from before IAM and is preserved.
+//! A *past state* is a bucket as of a snapshot or an earlier time. A *limited key* is a root key
+//! with a policy, from `holdfast admin key create`. Such keys existed in releases before IAM, and
+//! keep the behavior that they had there. The code therefore calls them *released* keys.
 
 mod audit_log;
 mod check;
@@ -275,7 +276,8 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
         action: needs::LIST_BUCKET,
         scope: Scope::Bucket,
     });
-    // The response must be the same as for an object that exists.
+    // Refuse with the same message as for an object that exists, so that the response does not
+    // reveal which is the case.
     listing.map_err(|denied| {
         let cause = denied.cause().map(ToString::to_string).unwrap_or_default();
         let reason = format!("the object does not exist, and {cause}");

@@ -121,8 +121,8 @@ impl Scan {
         };
         let author = self.author(route.bucket, plan.author.as_ref()).await?;
         let is_of_root = plan.author == Some(RuleAuthor::Account);
-        // A Deny for root at the destination stops the rule, which is reported as a separate
-        // finding.
+        // If root saved the rule, skip the destination. A Deny there makes each write fail, so it
+        // is not bypassed, and the status reports those failures separately.
         let destination = match plan.destination.link {
             None if !is_of_root => self.bucket(&plan.destination.bucket).await?,
             _ => None,

@@ -1,8 +1,9 @@
 //! Authorizes replication rules. A rule runs with the permissions of the bucket's owner, so it must
 //! be limited to what its author may do.
 //!
-//! A rule covers objects that don't exist yet, so their attributes and the time of their copies are
-//! unknown. A Deny that depends on these applies, and an Allow that depends on them does not.
+//! A rule covers objects that don't exist yet, so their attributes and the times of their copies
+//! are unknown. The check assumes the worst: a Deny that depends on such a value applies, and an
+//! Allow that depends on one does not.
 //!
 //! A rule's *author* is the user, role or account that saves it. A *route* is the set of a bucket's
 //! rules for one destination, which is in this store or at a *link* (another S3 service).
@@ -94,11 +95,13 @@ impl<'a> RouteRights<'a> {
         trail: &Trail,
     ) -> Result<RuleAuthor, S3Error> {
         let is_root = request.identity().is_some_and(Identity::is_unlimited_root);
-        // An exemption for the server's copies must not let a user bypass the Deny.
+        // A policy can exempt the server's own copies from a Deny. Only root gets that exemption
+        // here, or a user could bypass the Deny by saving a rule.
         let mut as_author = request.clone();
         as_author.facts.is_server_copy = is_root;
         as_author.facts.is_secure |= is_root;
-        // The destination's policy is evaluated for root at each write.
+        // For root, the destination need not be checked now, because each write evaluates its
+        // policy for the account's root.
         self.destination.take_if(|_| is_root);
         let conditions = Check::new(&as_author, None, None, None);
         for used in self.uses() {
@@ -214,8 +217,8 @@ pub(super) fn author_of(request: &Request) -> RuleAuthor {
     }
 }
 
-/// Returns the ARN pattern of an account's KMS keys. Except in the first account, key names begin
-/// with the account's id.
+/// Returns the ARN pattern of an account's KMS keys. Key names begin with the account's id, except
+/// in the first account, which is the operator's.
 fn keys_of(account: AccountId, region: &str) -> String {
     match account.is_first() {
         true => format!("arn:aws:kms:{region}:{account}:key/*"),

@@ -17,8 +17,8 @@ use crate::request::Request;
 /// The attributes that a write inherits, as the values of condition keys.
 #[derive(Clone)]
 pub(super) struct Inherited {
-    /// `None` for a private object of the bucket's owner, because several different headers could
-    /// have requested that ACL.
+    /// The condition keys of the ACL. `None` for a private object of the bucket's owner, because
+    /// several different headers could have requested that ACL.
     pub(super) acl: Option<ConditionValues>,
     /// The storage class, encryption and redirect.
     pub(super) headers: ConditionValues,

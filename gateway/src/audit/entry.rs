@@ -89,8 +89,8 @@ impl Trail {
         head.extensions.get().cloned().unwrap_or_default()
     }
 
-    /// Returns false if an event is built only for a refusal. Expensive details can then be
-    /// deferred until the request is refused.
+    /// Returns whether the request gets an event whatever its outcome. If false, it gets one only
+    /// if it is refused, and expensive details can be deferred until then.
     pub const fn is_recording(&self) -> bool {
         self.is_recording
     }
@@ -437,7 +437,7 @@ pub(super) fn is_refusal(status: u16, error: Option<&str>, decisions: &[AuditDec
 }
 
 /// Returns whether the text has the form of a generated access key. An unknown key of another form
-/// may be a secret that was pasted into the wrong field.
+/// is not logged, because it may be a secret that was pasted into the wrong field.
 fn is_generated_id(text: &str) -> bool {
     text.len() == 20
         && text

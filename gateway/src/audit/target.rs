@@ -184,7 +184,8 @@ impl AuditTarget for WebhookTarget {
 pub struct BucketTarget {
     /// Writes the objects.
     pub gateway: Gateway,
-    /// The target bucket. It is created if it is missing, and must belong to the first account.
+    /// The target bucket. It is created if it is missing, and must belong to the first account,
+    /// which is the operator's.
     pub bucket: BucketName,
     /// The key prefix, which is empty or ends with `/`.
     pub prefix: String,
@@ -215,8 +216,9 @@ impl BucketTarget {
             marked.await.map_err(metadata_failure)?;
             bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
         }
-        // Check before each batch, because a request that was authorized before the marker was set
-        // may save its lifecycle rules afterwards.
+        // Disable lifecycle rules whose author may not change the audit log. Check before each
+        // batch, because a request that was authorized before the marker was set may save its rules
+        // afterwards.
         self.gateway.guard_audit_lifecycle(&bucket.bucket).await?;
         request.bucket = Some(bucket);
         let body = stream::iter([Ok(lines)]);

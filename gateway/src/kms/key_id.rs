@@ -49,8 +49,9 @@ impl KmsKeyName {
         &self.0
     }
 
-    /// Returns the key's ARN for use in policies. A key belongs to the first account, unless its
-    /// name begins with another account's id and `-`.
+    /// Returns the key's ARN for use in policies. If the name begins with an account's id and `-`,
+    /// the key belongs to that account. Otherwise it belongs to the first account, which is the
+    /// operator's.
     pub fn arn(&self, region: &str) -> String {
         let named = self
             .0

@@ -5,9 +5,9 @@
 //! does. Only reads and writes of content therefore need the service. Repair, copies between
 //! regions and verification work on ciphertext.
 //!
-//! Object keys are cached in memory for the cache time, and new objects share one object key for
-//! that long. The service therefore receives about one call per key and cache time, and a revoked
-//! key stops working within that time.
+//! Object keys are cached in memory for a configured time, and all objects that are written with
+//! one KMS key in that time share one object key. The service therefore receives about one call per
+//! key in that time. A revoked key stops working when its cache entries expire.
 
 mod failure;
 mod file;

@@ -63,12 +63,13 @@ impl Handler {
         let chosen = self
             .encryption_of_write(&bucket, &input.encryption, &target)
             .await?;
-        // On AWS, a bucket's default encryption counts as a change, even for an encrypted object.
+        // S3 refuses a copy onto itself that changes nothing. On AWS, a bucket's default encryption
+        // counts as a change, even if the object is already encrypted.
         let changes_nothing = input.changes_nothing() && chosen == ChosenEncryption::Plain;
         for _ in 0..ATTEMPTS {
             let found = self.copy_source(&input).await?;
             let stored = found.version.attributes.encryption.as_ref();
-            // This includes a copy from a past state of the same bucket.
+            // A copy from a snapshot of the same bucket counts too.
             let is_itself = input.source.bucket.as_str() == input.bucket.as_str()
                 && input.source.key == input.key;
             let chosen = match stored {

@@ -33,8 +33,8 @@ pub struct DataProbe {
     policy: Arc<str>,
     blobs: Blobs,
     tasks: TaskTracker,
-    /// Fragments that the next probe deletes again, because a slow drive may commit a fragment
-    /// after its first deletion.
+    /// Fragments that the next probe deletes again. A slow drive may finish writing a fragment
+    /// after the first attempt to delete it.
     leftovers: Arc<Mutex<Vec<(DriveId, FragmentId)>>>,
 }
 

@@ -170,7 +170,8 @@ impl<'a> Target<'a> {
 
     fn history_error(&self, error: &HistoryError) -> S3Error {
         let code = match error {
-            // Clients stop on this code. They could mistake an unknown 404 for a missing key.
+            // Clients give up on `NoSuchBucket`. They could mistake a 404 with an unknown code for
+            // a missing key.
             HistoryError::NoSuchSnapshot { .. } | HistoryError::OutsideWindow(_) => {
                 ErrorCode::NoSuchBucket
             }
@@ -206,9 +207,9 @@ pub fn metadata_failure(error: MetadataError) -> S3Error {
     }
 }
 
-/// Adjusts the error of a request that has, or may have, committed something. A later metadata
-/// outage must not look like a rollback. Other errors stay unchanged: they occur before the request
-/// takes effect, after commits that only prepare it.
+/// Adjusts the error of a request that has, or may have, committed a transaction. If the metadata
+/// became unavailable after that, the message says that the request may have taken effect. Other
+/// errors stay unchanged, because they can only follow commits that merely prepare the request.
 pub(super) fn after_commit(error: S3Error) -> S3Error {
     let cause = error
         .source()

@@ -1,11 +1,13 @@
 //! GetObject: reads a version, or a range of it.
 //!
 //! A version's data is a list of *slices*. Each is a range of a *blob*, an immutable byte sequence
-//! that is erasure-coded or replicated over the drives that its *placement* names. The slices that
-//! the range needs are looked up before the response begins: the first together with the version,
-//! and the rest while the first block is being read. The read then keeps this map of slices (large
-//! maps are shared, see `maps.rs`). A concurrent overwrite or delete therefore does not interrupt
-//! it, and garbage collection spares the version while the read is registered.
+//! that is erasure-coded or replicated over the drives that its *placement* names.
+//!
+//! All slices that the range needs are looked up before the response begins: the first together
+//! with the version, and the rest while the first block is being read. The read keeps this list,
+//! which is called its *map*. Reads of a large version share one map (see `maps.rs`). A concurrent
+//! overwrite or delete therefore does not interrupt a read. Each read is also registered, so that
+//! garbage collection spares its data.
 //!
 //! The first bytes are read before the response head is sent, so an early failure becomes an S3
 //! error. A later failure closes the connection. A truncated read always ends in an error, and so
@@ -46,9 +48,9 @@ use demand::CountedDownload;
 use verify::verify_whole_object;
 use version::{LOOKUPS, View, kept_changing};
 
-/// Length of the range whose slices one query loads, either before the first block (if its slice is
-/// not known yet) or for [`Arrivals`]. With parts of 5 MiB or more, that is at most about 50 rows.
-/// A longer read uses the version's shared map.
+/// Maximum length of the range whose slices one query loads. With parts of 5 MiB or more, that is
+/// at most about 50 rows. It limits the query before the first block, and those of [`Arrivals`]. A
+/// longer read uses the version's shared map.
 const SLICE_QUERY_BYTES: u64 = 256 << 20;
 
 impl Handler {
@@ -224,13 +226,14 @@ impl Handler {
         let range = known.start + known.len..end;
         if range.end - range.start > SLICE_QUERY_BYTES {
             match self.maps.get(self, version, known).await {
-                // The unreadable slice may be outside the range.
+                // The shared map covers the whole version, and fails if any slice is lost. That
+                // slice may be outside the range, so query the range alone.
                 Err(Failure::Metadata(MetadataError::Lost | MetadataError::Corrupt(_))) => {}
                 map => return Ok(map?.map(|map| Rest::Shared(map, range))),
             }
         }
         let slices = self.metadata.slices(version.uid, range.clone()).await?;
-        // A deleted version may still have its first slices.
+        // A deleted version is removed in steps, so it may still have its first slices.
         let is_complete = slices
             .last()
             .is_some_and(|it| it.start + it.len >= range.end);
@@ -373,7 +376,8 @@ impl ReadState {
         Ok(None)
     }
 
-    /// Switches to this region's copies once they exist.
+    /// Switches a read from another region to this region's copies of its blobs, once they have
+    /// arrived here.
     fn use_arrived_copies(&mut self) {
         let metadata = &self.gateway.metadata;
         let own_region = metadata.region();
@@ -420,7 +424,8 @@ impl ReadState {
         };
         let bytes = match &slice.seal {
             None => BlobBytes::Plain(get(location, range)),
-            // This mutant takes the range from the ciphertext without decrypting it.
+            // A deliberate bug that tests can switch on, to prove that they catch it: the range is
+            // taken from the ciphertext without decryption.
             Some(seal) if mutant::active(Mutant::SkipDecrypt) && range != (0..seal.content_len) => {
                 BlobBytes::Plain(get(location, range))
             }

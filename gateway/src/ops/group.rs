@@ -2,8 +2,9 @@
 //! visible together.
 //!
 //! A group's writes use the normal write path, but are *staged* (stored without being visible)
-//! instead of published. The commit first waits until the other regions that the commit mode
-//! requires have their data.
+//! instead of published. The bucket or the request may require that other regions have the data
+//! before a write is acknowledged (the *commit mode*). The group's commit then waits for those
+//! regions first.
 
 use std::collections::HashMap;
 

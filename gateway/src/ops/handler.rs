@@ -20,7 +20,7 @@ use crate::request::Request;
 /// The gateway and the state of one request. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Handler {
-    /// The gateway, set up to charge memory use to the request's client.
+    /// The gateway. Its data buffers count against this client's share of the memory budget.
     gateway: Gateway,
     pub(super) request: Arc<Request>,
     /// The origin of writes, for the change log. Empty for reads.
@@ -76,8 +76,8 @@ impl Handler {
     pub(super) fn for_write(gateway: &Gateway, request: &Arc<Request>, cause: ChangeCause) -> Self {
         let mut handler = Self::for_read(gateway, request);
         if let Some(authorized) = &request.bucket {
-            // During a long upload, the bucket may be deleted and another account may reuse its
-            // name.
+            // Bind the metadata handle to the bucket's id. During a long upload, the bucket may be
+            // deleted and another account may reuse its name.
             handler.gateway.metadata = gateway.metadata.for_bucket(authorized.bucket.id);
         }
         let principal = request
@@ -92,8 +92,9 @@ impl Handler {
         handler
     }
 
-    /// Stops further commits once `disconnected` is cancelled. Once the request has stalled, also
-    /// keeps it from overwriting a later write.
+    /// Makes the metadata refuse further commits of this request once `disconnected` is cancelled.
+    /// It also refuses the commit of a request that has stalled, if a later request has changed the
+    /// key meanwhile.
     pub(super) fn abandon_when(&mut self, disconnected: CancellationToken) {
         self.gateway.metadata = self.metadata.for_request(
             self.request.caller(),

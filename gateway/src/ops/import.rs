@@ -183,8 +183,9 @@ impl Handler {
         Ok(())
     }
 
-    /// Removes a local copy that the source has deleted. Doing so when the upload completes would
-    /// count as a concurrent write.
+    /// Before a multipart upload begins, removes the key's local copy if the source has deleted it.
+    /// If that were left until the upload completes, the removal would count as a concurrent write
+    /// to the key.
     pub(in crate::ops) async fn import_before_upload(&self, bucket: &Bucket, key: &ObjectKey) {
         if let (true, false, Ok(source)) = (
             bucket.mode.is_importing(),

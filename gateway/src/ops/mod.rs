@@ -5,8 +5,8 @@
 //!
 //! Every write follows the same order. Its data becomes durable on a write quorum, one metadata
 //! command makes it visible, and then the response is sent. Each write runs in its own task, so
-//! that a client's disconnect never cancels it halfway. Instead the metadata rejects its command,
-//! and the task deletes the data.
+//! that a client's disconnect never cancels it halfway. After a disconnect, the metadata rejects
+//! the write's command, and the task deletes the data.
 //!
 //! The gateway does not address storage nodes directly. It deletes a blob's fragments only after
 //! ensuring that the blob can never be published.

@@ -30,8 +30,8 @@ use super::write::Written;
 use super::write::quota::WriteTarget;
 use crate::pipeline::Arrival;
 
-/// A gateway far from the database leader writes this many bytes faster than it can check a
-/// condition there.
+/// For a body up to this size, a gateway that is far from the database leader may skip the early
+/// check of a condition. Writing the body is faster than the round trip to the leader.
 const SMALL_BODY_LEN: u64 = 1 << 20;
 
 impl Handler {

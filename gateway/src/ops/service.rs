@@ -43,8 +43,9 @@ macro_rules! run {
         let _cancel_on_drop = disconnected.clone().drop_guard();
         // Box the future immediately. It takes many kilobytes, which each move would copy.
         let work = Box::pin(async move {
-            // Not cancelled by a disconnect: this changes no content, and a long copy must finish
-            // for the client's retry to succeed.
+            // Copy the keys from the base of a fork or the source of an import. A disconnect does
+            // not cancel this step. It changes no content, and a long copy must finish for the
+            // client's retry to succeed.
             handler.inherit($input.changed_keys()).await?;
             handler.abandon_when(disconnected);
             handler.$method($input $(, $body)?).await

@@ -5,11 +5,12 @@
 //! write fails with a 503 that names the region. It never falls back to a weaker mode.
 //!
 //! A body that fails validation is never stored. If a body is stored but its commit is rejected,
-//! its blob id is first *condemned*: recorded in the table that publishing inserts into, so that
-//! the blob can never be published. Only then are its fragments deleted. If the outcome of a commit
-//! is unknown, nothing is deleted. The *inventory*, a daily comparison of the drives with the
-//! metadata, finds the fragments that a crash leaves behind and those that the write did not
-//! report.
+//! its fragments are deleted in two steps. First the blob's id is *condemned*: it is inserted into
+//! the table that publishing also inserts into, so that the blob can never be published. Only then
+//! are the fragments deleted. If the outcome of a commit is unknown, nothing is deleted.
+//!
+//! The *inventory*, a daily comparison of the drives with the metadata, finds the fragments that a
+//! crash leaves behind and those that the write did not report.
 
 pub(crate) mod plan;
 pub(crate) mod quota;
@@ -126,7 +127,7 @@ impl Handler {
             if self.metadata.writable().is_ok() {
                 return Ok(());
             }
-            // The metadata retries writing every second.
+            // Wait 1.2 s in all, because read-only metadata tries to write again every second.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         self.metadata.writable().map_err(|reason| {
@@ -289,7 +290,8 @@ impl Handler {
     ) -> Result<T, MetadataError> {
         let committed = commit.await;
         if let Err(error) = &committed {
-            // A request with a stale context is run again.
+            // Don't count `StaleContext` as a failure. It means that the cached permissions or
+            // bucket settings were outdated, and the request is run again with fresh ones.
             if !matches!(error, MetadataError::StaleContext) {
                 self.metrics.put_failed(commit_failure(error));
             }

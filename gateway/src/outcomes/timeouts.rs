@@ -84,7 +84,8 @@ impl Drop for TimeoutWatch<'_> {
             .as_ref()
             .map_or(Some(self.began), |it| *it.lock());
         let waited = since.map_or(Duration::ZERO, |it| it.elapsed());
-        // With these headers a client can choose to wait for another region.
+        // A session token, a storage class or a commit mode lets a client choose to wait for
+        // another region. Such a wait is not the store's fault.
         if waited >= LONG_WAIT
             && !self.head.headers.contains_key(SESSION)
             && !chooses_placement(self.head)

@@ -1,10 +1,11 @@
 //! Runs the most frequent operations on a cached *request context* (the caller's identity and the
 //! bucket's settings), which saves a round trip to PostgreSQL.
 //!
-//! The metadata handle validates the context with the operation's first statement. If a response is
-//! ready without that check, this module validates the context before sending it. A request with a
-//! stale context is run again on a fresh one. Operations that [`Caching::of`] does not list always
-//! load a fresh context. See `docs/internals/adr/0016-cached-request-contexts.md`.
+//! The cached context may be outdated. The operation's first database statement therefore also
+//! checks that the context is still current. If a response is ready without any statement, this
+//! module makes that check before sending the response. A request with a stale context is run again
+//! on a fresh one. Operations that [`Caching::of`] does not list always load a fresh context. See
+//! `docs/internals/adr/0016-cached-request-contexts.md`.
 //!
 //! Requests are also refused here during a *hold*, a period in which the database may lack
 //! acknowledged data, for example after a failover.
@@ -190,8 +191,8 @@ impl Pipeline {
             plan,
         );
         let first = Box::pin(first).await;
-        // A 503 reveals nothing, and validating the context would wait for an unavailable database
-        // a second time.
+        // Send a 503 without checking the context. It reveals nothing even if the caller has lost
+        // its rights, and the check would wait for an unavailable database a second time.
         let is_unavailable =
             matches!(&first, Err(error) if error.code() == ErrorCode::ServiceUnavailable);
         if is_unavailable && attempt.metadata.context_status() != ContextStatus::Stale {

@@ -1,10 +1,13 @@
 //! Fair queueing between callers: a busy caller's backlog waits in its own queue, so that other
 //! callers' requests overtake it.
 //!
-//! The runtime, SQLite's readers and PostgreSQL's pool serve in order of arrival, so each caller
-//! may submit only a little work to them at a time. No caller waits for another's permits. A
-//! request that waits for its client, a disk or a distant region soon releases its permit, so the
-//! limits don't cap the number of such requests.
+//! The async runtime, SQLite's readers and PostgreSQL's pool serve work in order of arrival. So
+//! each caller may submit only a little work to them at a time, which per-caller permits enforce.
+//! No caller waits for another's permits.
+//!
+//! A request may be slow because it waits for its client, a disk or a distant region. It then gives
+//! up its permit after a short time and continues without one. So the permits don't limit the
+//! number of slow requests.
 //!
 //! A *caller* is an access key, or the address of an anonymous client.
 
@@ -24,7 +27,8 @@ use http::Method;
 use http::request::Parts;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How long the gateway counts as shared after a request from a different caller.
+/// How long the gateway counts as shared between callers, after two consecutive requests came from
+/// different callers. The stricter limits apply only while it is shared.
 const SHARED_MS: u64 = 10_000;
 /// A caller with at most this many requests in progress has no backlog.
 const FEW_REQUESTS: usize = 4;
@@ -39,7 +43,8 @@ const WRITES_PER_CORE: u32 = 6;
 /// How long a listing or write keeps its permit while other callers are active. This is several
 /// times its CPU time.
 const TIME_SLICE: Duration = Duration::from_millis(25);
-/// Permits per semaphore. Each request takes `PERMITS / limit` of them, so the limit can vary.
+/// Permits per semaphore. Each request takes `PERMITS / limit` of them, so that one semaphore can
+/// enforce a limit that changes.
 const PERMITS: u32 = 1 << 16;
 
 /// The kind of load that a request puts on the metadata.
@@ -66,7 +71,8 @@ impl Work {
 pub(super) struct FairQueue {
     cores: u32,
     callers: PerCaller<Queues>,
-    /// Each request in progress holds its caller's counter.
+    /// Counts each caller's requests in progress: each request holds a reference to its caller's
+    /// entry.
     in_progress: PerCaller<()>,
     last_caller: AtomicU64,
     shared_until_ms: AtomicU64,
@@ -159,11 +165,13 @@ impl FairQueue {
                 .ok();
         }
         if has_backlog && work == Work::Listing {
-            // The runtime checks its sockets only every few dozen polls, and these polls take milliseconds.
+            // Yield, so that the runtime polls its sockets. It does that by itself only after a few
+            // dozen tasks have run, and each listing runs for milliseconds.
             tokio::task::yield_now().await;
         } else if has_backlog && !is_alone {
-            // Each start queues behind the runnable tasks, so the caller's requests start only as
-            // fast as they run.
+            // Let only a few of the caller's requests start at a time, and put each behind the
+            // tasks that are already runnable. The caller's requests then start only as fast as the
+            // runtime processes them.
             let _start = queues.starts.acquire().await;
             go_to_end_of_run_queue().await;
         }

@@ -60,7 +60,8 @@ impl Pipeline {
             return None;
         }
         let status = match check.trim_end_matches('/') {
-            // A 200 would state that this machine can be stopped safely.
+            // This query asks whether the machine can be stopped safely. A 200 would say yes,
+            // although nothing has checked that.
             _ if head
                 .uri
                 .query()

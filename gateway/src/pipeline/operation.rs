@@ -75,7 +75,8 @@ impl Pipeline {
             return self.preflight(head, addressing).await;
         }
         let mut route = match route {
-            // `AccessDenied` would mislead the owner of a public object into checking its policy.
+            // Report an unsupported request as such, before authentication. `AccessDenied` would
+            // mislead the owner of a public object into checking its policy.
             Err(error)
                 if error.code() == ErrorCode::NotImplemented
                     && self.is_anonymous_object_read(head) =>

@@ -93,7 +93,8 @@ impl Pipeline {
         let token = requested.session.or(starts_session);
         let mode = mode.or(token.map(|_| ReadMode::Strong)).filter(|_| is_read);
         let mut view = match mode {
-            // Use the leader's path, which rejects the request.
+            // The database is on hold, because it may lack acknowledged data. Send the request to
+            // the leader's path, which applies the hold.
             Some(_)
                 if matches!(
                     leader.hold(),
@@ -105,7 +106,7 @@ impl Pipeline {
             Some(mode) => leader.local_view(mode, token).await,
             None => None,
         };
-        // The default came from a cache, and may have been made stricter since.
+        // The bucket's default read mode came from a cache, and may have been made stricter since.
         if let (Some(local), Some((bucket, cached))) = (&view, &default)
             && local.metadata.read_mode(bucket).await.ok() != Some(*cached)
         {
@@ -181,7 +182,8 @@ impl ReadPlan {
         }
     }
 
-    /// Discards the authorization from an attempt on an unconfirmed context.
+    /// Discards the authorization of an attempt that ran on cached permissions, after those could
+    /// not be confirmed as current.
     pub(super) fn forget_authorization(&mut self) {
         (self.is_authorized, self.bucket) = (false, None);
     }
@@ -189,14 +191,16 @@ impl ReadPlan {
     /// Waits for the leader to catch up with the session, if necessary. Call this after
     /// authorization and before the operation runs.
     pub(super) async fn begin(&mut self) -> Result<(), S3Error> {
-        // Writes also read: their condition, or the source of a copy.
+        // A write may have to wait too, because it also reads: its condition, or the source of a
+        // copy.
         if let (Some((token, leader)), None) = (&mut self.session, &self.local)
             && (self.mode.is_some() || token.may_be_ahead())
         {
             *token = leader.catch_up(*token).await.map_err(|error| {
                 let message =
                     "No reachable metadata server has caught up with this session. Please retry.";
-                // A client can invent a token.
+                // This does not count as a failure of the store, because a client can invent a
+                // token.
                 S3Error::message(ErrorCode::ServiceUnavailable, message)
                     .because(Provoked(error.to_string()))
             })?;
@@ -216,9 +220,11 @@ impl ReadPlan {
         let token = match &self.session {
             None => None,
             Some(_) if has_failed && self.mode.is_some() => None,
-            // The write may have committed anyway.
+            // The write may have committed despite the error, so the session must continue on the
+            // leader.
             Some((token, _)) if has_failed => Some(token.leader_only()),
-            // No position can cover the objects that the request has yet to read.
+            // GetObjects reads most objects after these headers are sent, so no log position is
+            // known to cover what the client will see. The token gets none.
             Some((token, _)) if self.is_get_objects => Some(SessionToken {
                 position: None,
                 xid_horizon: view.map_or(token.xid_horizon, |_| u64::MAX),

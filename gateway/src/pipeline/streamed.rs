@@ -29,8 +29,8 @@ use tracing::Instrument as _;
 use super::Pipeline;
 use crate::ops::may_have_taken_effect;
 
-/// A request that arrives within this time after its connection was accepted counts as having begun
-/// at the accept.
+/// The longest time by which a client's uploads may be read out of order. A request that arrives
+/// within this time after its connection was accepted counts as having begun at the accept.
 const MAX_REORDERING: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent uploads. Others wait on their open connections, because an encoder
@@ -75,7 +75,8 @@ pub(crate) struct Arrival {
 
 #[derive(Debug)]
 struct KeyOrder {
-    /// Exclusive for a streamed upload, and shared by other writes.
+    /// Held while a write of the key is committed. A streamed upload takes it exclusively, and
+    /// other writes share it.
     storing: RwLock<()>,
     /// The start time of the latest write that was, or may have been, stored.
     last_stored: Mutex<Option<Instant>>,
@@ -139,7 +140,8 @@ impl Pipeline {
                 return;
             }
             log_without_client(status);
-            // An earlier upload of this client may not have been read yet.
+            // Keep the record of the key's order a little longer. An earlier upload of this client
+            // may not have been read yet, and must not overwrite this one.
             sleep(MAX_REORDERING).await;
             drop(arrival);
         };

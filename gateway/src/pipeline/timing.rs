@@ -1,8 +1,9 @@
-//! Measures how long a write has waited for the store, for [`holdfast_metadata::objects::write_order`].
+//! Measures how long a write has been waiting for the store. A write that has stalled must not
+//! overwrite a later one: see [`holdfast_metadata::objects::write_order`].
 //!
-//! A complete request can sit unread in the socket's buffers. The wait therefore starts with the
-//! request, not when its last byte is read. Only time in which the client was evidently still
-//! sending is excluded.
+//! A complete request can sit unread in the socket's buffers while its client already waits for the
+//! response. The wait therefore starts with the request, not when its last byte is read. Only time
+//! in which the client was evidently still sending is excluded.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -27,8 +28,8 @@ pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody 
     let now = Instant::now();
     let streamed = head.extensions.get().map(Arrival::began);
     let unread = head.extensions.get::<ArrivedAt>().map(|it| it.0);
-    // A streamed upload's client would not notice a rejection, and the gateway orders such uploads
-    // by when their connections were accepted.
+    // An upload of unknown length starts its timer at the time by which the gateway orders such
+    // uploads, usually when its connection was accepted. Its client would not notice a rejection.
     let timer = RequestTimer::new(streamed.or(unread).unwrap_or(now));
     head.extensions.insert(timer.clone());
     if body.is_end_stream() {
@@ -47,7 +48,8 @@ struct TimedBody {
     timer: RequestTimer,
     /// When the body began waiting for the client.
     pending_since: Option<Instant>,
-    /// A point in time, and the number of bytes read since then.
+    /// A point in time, and the number of bytes read since then. Once those exceed what the buffers
+    /// can hold, the client must still have been sending at that time.
     checkpoint: (Instant, usize),
 }
 

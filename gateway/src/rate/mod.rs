@@ -92,7 +92,9 @@ pub struct Meters {
     account: Option<Arc<Limiter>>,
     key: Option<Arc<Limiter>>,
     bucket: Option<Arc<Limiter>>,
-    /// For a provisional admission, whether it has been confirmed. Nothing is charged until then.
+    /// Set if the request was admitted provisionally, because its authorization depends on the
+    /// objects that it reads. The flag becomes true when access is granted, and nothing is charged
+    /// until then.
     confirmed: Option<Arc<AtomicBool>>,
 }
 

@@ -17,8 +17,8 @@ use crate::kms::RecentFailure;
 const FILE_PERIOD: Duration = Duration::from_secs(1);
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
-/// A token's expiry is reported in the last twentieth of its lifetime. An agent replaces it
-/// earlier.
+/// A token's coming expiry is reported only in the last twentieth of its lifetime. An agent that
+/// renews the token file replaces the token before that.
 const LAST_PART: u64 = 20;
 
 /// A token's remaining and initial lifetime, in seconds. Both are 0 if it never expires.

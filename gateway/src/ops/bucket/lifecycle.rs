@@ -89,7 +89,7 @@ impl Handler {
         };
         let change = Some(document.change()?);
         self.set_lifecycle(&input.bucket, change).await?;
-        // Few clients show the response's headers.
+        // Log the warnings too, because few clients show the response's headers.
         for warning in &warnings {
             tracing::warn!(bucket = %input.bucket, "{warning}");
         }
@@ -271,5 +271,5 @@ fn stored_transition(
 
 /// AWS's default: smaller objects do not transition.
 const DEFAULT_MINIMUM_BYTES: u64 = 128 << 10;
-/// A thousand rules may have the same mistake.
+/// Maximum number of warnings about prefixes. A thousand rules may have the same mistake.
 const MAX_PREFIX_WARNINGS: usize = 3;

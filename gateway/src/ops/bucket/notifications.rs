@@ -1,5 +1,6 @@
-//! A bucket's event notification rules. They are stored in their own rows, because each change
-//! records the number of the configuration that was in effect at its commit.
+//! A bucket's event notification rules. Unlike other settings, they are stored in rows of their
+//! own, as numbered configurations. Each change to an object records the number that was in effect
+//! at its commit, and its events follow that configuration.
 
 use holdfast_metadata::events::NotificationRule as StoredRule;
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -19,8 +20,8 @@ impl Handler {
         &self,
         input: PutBucketNotificationConfigurationInput,
     ) -> Result<PolicyWarnings, S3Error> {
-        // Check this before the webhook names, so that other accounts can't discover which webhooks
-        // exist.
+        // Only buckets of the first account, which is the operator's, can use webhooks. Check this
+        // before the webhook names, so that other accounts can't discover which webhooks exist.
         if let Some(rule) = input.configuration.rules().first() {
             let bucket = self.bucket_context(&input.bucket).await?;
             if !bucket.access.owner.id.is_first() {

@@ -89,9 +89,11 @@ impl Handler {
         .await
     }
 
-    /// Deletes a public access block or ownership controls. A limited key from before 0.6.0 must
-    /// not gain the power to weaken a bucket. As in those releases, its deletion only makes the
-    /// setting appear absent.
+    /// Deletes a public access block or ownership controls.
+    ///
+    /// A limited key from `holdfast admin key create` must not be able to weaken a bucket's
+    /// protection, which it could not do before release 0.6.0 either. So its request only makes the
+    /// setting appear absent, and the default stays in effect.
     async fn delete_safeguard(
         &self,
         input: &BucketInput,

@@ -81,8 +81,9 @@ impl Handler {
             .map_err(|e| Target::bucket(&input.bucket).error(e))
     }
 
-    /// Authorizes a route and returns its author. Returns no author if unchanged rules from an
-    /// older release exceed the caller's permissions.
+    /// Authorizes a route and returns its author. Older releases stored no author. If such a route
+    /// is resubmitted unchanged and exceeds the caller's permissions, it is accepted and stays
+    /// without an author.
     async fn authorize_route(
         &self,
         name: &BucketName,
@@ -143,7 +144,8 @@ impl Handler {
         match found.filter(|it| {
             it.bucket.owner == source.bucket.owner && it.bucket.name == destination.bucket
         }) {
-            // The worker that writes the replicas can be in any region.
+            // A confined bucket accepts writes only in its own regions, and the worker that writes
+            // the replicas can be in any region.
             Some(found) if !found.bucket.regions.is_empty() => Err(S3Error::invalid_request(
                 "Destination bucket must not be confined to regions.",
             )),

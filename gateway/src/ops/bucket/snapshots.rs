@@ -1,7 +1,7 @@
 //! CreateSnapshot, ListSnapshots, DeleteSnapshot and ListChanges. Locks and regions are set by the admin API only.
 //!
 //! A snapshot's *cut* is the number of the bucket state that it preserves. Cuts increase over time,
-//! so a listing's continuation token is the last cut.
+//! so the continuation token of ListSnapshots is the cut of the last listed snapshot.
 
 use holdfast_metadata::snapshots::NewSnapshot;
 use holdfast_s3::encode::token;

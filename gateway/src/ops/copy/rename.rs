@@ -109,7 +109,8 @@ impl Handler {
         if *conditions == ReadConditions::default() {
             return Ok(ExpectedObject::Any);
         }
-        // The conditions were authorized with the request head, like those of a PUT.
+        // The destination needs no further authorization. Its conditions were authorized with the
+        // request's headers, like those of a PUT.
         match self
             .look_up(
                 (&input.bucket, bucket),

@@ -45,8 +45,9 @@ impl Handler {
             .is_empty())
     }
 
-    /// Queues a version for re-encoding for its future `owner` if it has less redundancy than
-    /// `plan` requires, and waits for the result.
+    /// Makes sure that a version has the redundancy that `plan` requires. Queues its weak blobs for
+    /// re-encoding, and waits for the result. `owner` describes the object after the rename, which
+    /// determines the new layout.
     pub(super) async fn await_protection(
         &self,
         plan: &WritePlan,

@@ -66,8 +66,8 @@ impl Handler {
                     let message = format!("The key service has no key named {name}.");
                     S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id)
                 }
-                // The operator chose the server's default key, so a denial for that key is a status
-                // finding instead of a client error.
+                // The operator chose the server's default key. So a denial for that key is not the
+                // client's error: it gets a 503, and is reported in the status.
                 KmsError::Denied(_) if kms.default_key().and_then(KmsKeyName::of_id).as_ref() != Some(&name) => {
                     let message = format!("The key service has no key named {name} that this server may use. Check the name.");
                     S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id).because(error)

@@ -29,7 +29,7 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// Creates the state for a read that is at offset `offset` and has just loaded its placements.
+    /// Creates the state for a read that is at `offset`, and has just looked up where its data is.
     pub(super) fn after(offset: u64) -> Self {
         Self {
             next_time: Instant::now() + PERIOD,
@@ -66,8 +66,8 @@ impl Arrivals {
             .unwrap_or_default();
         let total = slices.len();
         slices.retain(|it| it.blob.placement.region == *metadata.region());
-        // If the whole range has arrived, the next lookup follows immediately, to stay ahead of the
-        // read.
+        // If every slice that was looked up is in this region now, the next lookup follows
+        // immediately, to stay ahead of the read. Otherwise it waits for the next period.
         if slices.is_empty() || slices.len() < total {
             *self = Self::after(offset);
         }

@@ -45,8 +45,8 @@ impl ReadCounter {
         })
     }
 
-    /// Returns a counter for one download, or `None` unless the bucket's policy has a demand rule
-    /// for this region.
+    /// Returns a counter for one download. Returns `None` unless the bucket's storage policy
+    /// enables copies on demand in this region.
     pub(crate) fn for_bucket(self: &Arc<Self>, bucket: &BucketContext) -> Option<CountedDownload> {
         let policy = bucket.storage_policy.as_ref()?;
         policy.demand_in(self.metadata.region())?;
@@ -85,8 +85,8 @@ impl ReadCounter {
 }
 
 impl CountedDownload {
-    /// Counts a read of `bytes` bytes of a slice. A read of a local copy only keeps that copy from
-    /// becoming cold.
+    /// Counts a read of `bytes` bytes of a slice. A read of a copy in this region is recorded with
+    /// a count of zero, which only shows that the copy is still in use.
     pub(crate) fn count(&self, slice: &LocatedSlice, bytes: u64) {
         let count = match slice.blob.placement.region == *self.counter.metadata.region() {
             true => ReadCount::default(),

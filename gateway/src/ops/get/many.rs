@@ -189,7 +189,7 @@ impl Batch {
         let (name, signer) = (&self.input.bucket, self.gateway.request.identity());
         let access_key = signer.map(|it| it.access_key_id.as_str());
         let context = self.gateway.load_context(access_key, Some(name)).await?;
-        // The name may now belong to another bucket, and the access key to another user.
+        // The bucket's name may now belong to another bucket, and the access key to another user.
         let bucket = context
             .bucket
             .filter(|it| it.bucket.id == self.bucket.bucket.id);
@@ -243,7 +243,8 @@ impl Batch {
             let listed = Object::named(bucket, &self.bucket, &object.key, None);
             let row = found.get(&object.key);
             let allowed = match row {
-                // GetObject authorizes the version that it finds.
+                // The lookup did not resolve this key. It is left to GetObject, which authorizes
+                // the version that it finds.
                 None => access::authorize_listed(request, OperationKind::GetObject, listed),
                 Some(None) => access::authorize_missing(request, listed),
                 Some(Some(row)) => access::authorize_version(request, listed, &row.0),

@@ -23,21 +23,22 @@ use uuid::Uuid;
 use super::Failure;
 use crate::ops::Handler;
 
-/// Age after which a new reader reloads a map. While memory is plentiful, a map is also cached this
-/// long for a media player's next seek.
+/// Age after which a new reader reloads a map. While memory is plentiful, a map is also kept this
+/// long after it was loaded, because a media player sends a new request for each seek.
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// Range of the first query: about 800 parts of the minimum size. The range grows if the parts are
 /// larger.
 const FIRST_PAGE_BYTES: u64 = 4 << 30;
+/// If a query returns fewer slices than this, the next one covers twice the range.
 const SHORT_PAGE: usize = 400;
-/// Memory per slice while its page is being loaded. The next constant gives the memory per slice in
-/// a map.
+/// Estimated memory per slice: for a row that is being loaded, and for a slice in a finished map.
 const ROW_MEMORY_BYTES: u64 = 1 << 10;
 const SLICE_MEMORY_BYTES: u64 = 128;
 /// Memory for all maps, enough for 100 objects of 10,000 parts. Maps are held for hours, so this is
 /// separate from the budgets that requests wait for.
 const ALL_MAPS_BYTES: usize = 128 << 20;
-/// A reader that has waited this long for its turn to load a map does not also wait for memory.
+/// A reader may have to wait while another one loads the same map. After a wait this long, it does
+/// not also wait for memory, and fails if none is free.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
 /// The maps of a gateway.
@@ -174,7 +175,8 @@ impl SharedMap {
     }
 }
 
-/// Slices in order, with their common values interned. That takes a third of the memory.
+/// Slices in order. The values that many slices share are stored once and referred to by number,
+/// which takes a third of the memory. A *shape* is the region, generation and layout of a blob.
 #[derive(Default)]
 struct CompactSlices {
     all: Vec<CompactSlice>,

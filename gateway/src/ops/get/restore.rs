@@ -1,4 +1,5 @@
-//! RestoreObject. An archived object always counts as already restored, for which AWS returns 200.
+//! RestoreObject. Objects with an archive storage class are always readable here. They count as
+//! already restored, for which AWS returns 200.
 //!
 //! An object that is still at the source of an import has the state that the source reports.
 

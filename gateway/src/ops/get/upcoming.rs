@@ -153,8 +153,9 @@ impl Candidates {
         }
     }
 
-    /// Looks up the blob's other locations if needed. The metadata returned this region if it has
-    /// the blob, and otherwise an arbitrary one.
+    /// Looks up all locations of the slice's blob, if there can be a choice. The slice already
+    /// names this region if this region has the blob. Otherwise it names an arbitrary region, which
+    /// may not be the nearest.
     async fn of(gateway: &Handler, slice: LocatedSlice) -> Self {
         let is_here = slice.blob.placement.region == *gateway.metadata.region();
         let mut locations = Vec::new();

@@ -2,8 +2,8 @@
 //! or that has a *mirror*, which sends its changes back there.
 //!
 //! A client that moves an object deletes its old key next. The mirror then deletes that key at the
-//! source, and the import no longer compares it. The data must therefore be readable locally under
-//! the new key.
+//! source, and the import no longer compares it. If the local copy were damaged, the only good copy
+//! would be lost. So the move is allowed only if the local data is readable.
 
 use futures::{FutureExt, TryStreamExt};
 use holdfast_metadata::model::{Bucket, Encryption, Version};
@@ -37,7 +37,8 @@ impl Handler {
             return Ok(());
         }
         let (owner, _) = self.as_owner(name, bucket.id).await?;
-        // The metadata command detects a version that was replaced meanwhile.
+        // `None` means that the version was replaced meanwhile. The commit of the copy or rename
+        // detects that too, so it needs no handling here.
         if let Some(mut first_byte) = owner.read(name, version, 0..version.size.min(1)).await? {
             first_byte.try_next().await?;
         }

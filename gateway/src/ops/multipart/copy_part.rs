@@ -34,8 +34,9 @@ use crate::ops::{Handler, convert};
 /// Maximum number of attempts if the source disappears between the lookup and the command.
 const ATTEMPTS: u32 = 3;
 
-/// A part may share this many slices, plus one per `MIN_MEAN_SLICE_BYTES` of its length. Uploaded
-/// parts are longer than that.
+/// A copied part may share this many slices of its source, plus one for each `MIN_MEAN_SLICE_BYTES`
+/// of its length. With more slices, the data is rewritten. The slices of uploaded parts are long
+/// enough to stay below this limit.
 const MAX_SHORT_SLICES: u64 = 8;
 const MIN_MEAN_SLICE_BYTES: u64 = 2 << 20;
 

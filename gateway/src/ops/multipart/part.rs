@@ -71,8 +71,9 @@ impl Handler {
                 (body, Some(hasher))
             }
         };
-        // Also compute the default checksum. A later copy into an upload without an algorithm needs
-        // it, and would otherwise read the part from another region.
+        // In a store with several regions, also compute CRC64NVME. If this part is later copied
+        // into an upload without an algorithm, that checksum is needed, and computing it then could
+        // mean reading the part from another region.
         let default_algorithm = ChecksumAlgorithm::Crc64Nvme;
         let is_other_algorithm =
             wanted.is_some_and(|(algorithm, _)| algorithm != default_algorithm);

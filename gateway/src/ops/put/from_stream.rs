@@ -54,8 +54,8 @@ pub(crate) struct Parts<'a> {
 }
 
 impl Gateway {
-    /// Returns a bucket of the first account, and creates it if it is missing. `request` must be
-    /// internal.
+    /// Returns a bucket of the first account (the operator's), and creates it if it is missing.
+    /// `request` must be internal.
     ///
     /// # Errors
     /// `AccessDenied` if another account owns the bucket, and the errors of CreateBucket.

@@ -130,8 +130,8 @@ impl Handler {
                 .await
                 .map_err(metadata_failure)?;
         }
-        // Report a lost replica as failed, even if only one region is left. The sender's comparison
-        // relies on this.
+        // Report a replica whose data is lost as failed, even if the store has only one region
+        // left. The store that sent the replica detects the loss by this status.
         if version.replica_origin().is_some()
             && self.request.facts.operation() == OperationKind::HeadObject
             && self

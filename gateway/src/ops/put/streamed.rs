@@ -29,10 +29,12 @@ use crate::pipeline::Arrival;
 /// The minimum part size.
 const PART_LEN: usize = 5 << 20;
 
-/// A shorter body needs no slot, so that video playlists never wait behind segments.
+/// A body up to this length needs no slot. So the small playlists of a live video stream never wait
+/// behind its large segments.
 const SMALL_LEN: usize = 256 << 10;
 
-/// Number of concurrent uploads that buffer a part. Together they hold at most 320 MiB.
+/// Maximum number of uploads that buffer a part at the same time. Each holds one *slot*. Together
+/// they use at most 320 MiB.
 const SLOTS: usize = 64;
 
 /// How long an upload waits for a slot. Waiting is better than a rejection, which a video encoder
@@ -97,8 +99,10 @@ impl PartReader {
 }
 
 impl Handler {
-    /// Returns the argument for [`Arrival::overtake`]. Every commit that replaces or deletes a
-    /// key's current version uses it.
+    /// Returns this write's position in the order of arrival, relative to running uploads of
+    /// unknown length to the same key. Every commit that replaces or deletes a key's current
+    /// version passes it to [`Arrival::overtake`], so that such an upload can't overwrite a write
+    /// that arrived after it.
     pub(crate) fn position_among_streams(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
         self.request.other_write.as_ref()?.at(bucket, key)
     }

@@ -166,8 +166,9 @@ impl WritePlan {
         (others, least)
     }
 
-    /// Like `awaited_regions`, for data that is already stored in some region, so `here` counts
-    /// too. Returns `None` if there is nothing to wait for.
+    /// Like `awaited_regions`, for data that is already stored in some region. That need not be
+    /// `here`, so `here` is among the regions to wait for. Returns `None` if there is nothing to
+    /// wait for.
     pub(crate) fn requirement(
         &self,
         bytes: StoredBytes,
@@ -179,8 +180,8 @@ impl WritePlan {
             CommitMode::SemiSync(others) => (usize::from(others) + 1).min(regions.len()),
             CommitMode::Sync => regions.len(),
         };
-        // A region outside `commit_regions` counts only if the commit mode allows a choice of
-        // regions.
+        // A semi-synchronous commit needs only a number of copies, in any of several regions. A
+        // copy in `here` then counts too, even if `here` is not among the `commit_regions`.
         let has_choice =
             matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < least);
         if has_choice && !regions.contains(here) {

@@ -1,9 +1,13 @@
-//! Bounds the memory of all GetObjects requests of a gateway.
+//! Bounds the memory of all GetObjects requests of a gateway. GetObjects is Holdfast's batch read:
+//! the client sends a list of keys, and receives all their objects in one response.
 //!
-//! This budget is separate from that of reads, because slow clients hold it for a long time and
-//! must not starve downloads.
+//! A request needs memory for two things: its list of keys, and the objects that it has read and
+//! not yet sent. It works through the list in steps, and the size of a step is called its *window*.
+//! A few requests get a large window, which is faster. All others get a small one, so no request
+//! waits for a window.
 //!
-//! A request processes its keys in *windows*, and holds one window's objects in memory at a time.
+//! These limits are separate from the memory budget of ordinary downloads. A slow client holds its
+//! memory for a long time, and must not starve those downloads.
 
 use std::sync::Arc;
 
@@ -15,19 +19,24 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of requests that have a large window at the same time.
 const LARGE_WINDOWS: usize = 16;
-/// Memory for the key lists of all requests together. Short lists are not counted.
+/// Memory for the key lists of all requests together. Lists of up to [`SHORT_LIST_BYTES`] are not
+/// counted.
 const LISTS_BYTES: usize = 32 << 20;
-/// Lower bound of the list budget. It exceeds the size of the longest list, which must always fit.
+/// An upper bound on the size of one request's key list. If [`LISTS_BYTES`] is scaled down on a
+/// machine with little memory, it stays at least this large, so that any single list fits.
 const MAX_LIST_BYTES: usize = 6 << 20;
-/// Maximum size of a list that counts as short.
+/// A key list of at most this size needs no reservation, so it is never refused for lack of memory.
 const SHORT_LIST_BYTES: usize = 128 << 10;
 
+/// The limits that all GetObjects requests share. `windows` has one permit for each large window,
+/// and `lists` one for each byte of key lists.
 pub(crate) struct BatchMemory {
     windows: Arc<Semaphore>,
     lists: Arc<Semaphore>,
 }
 
-/// How many keys a request looks up at once, and how many bytes it reads at once.
+/// The size of one step of a request: how many keys it looks up in one query, and how many bytes of
+/// objects it buffers. A large window holds a permit until it is dropped.
 pub(super) struct Window {
     pub(super) keys: usize,
     pub(super) bytes: u64,
@@ -35,7 +44,8 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// The window that is always available. It takes one block, like a slow download.
+    /// The window that needs no permit. It buffers at most 128 KiB, which is no more than an
+    /// ordinary download holds for a slow client.
     pub(super) const SMALL: Self = Self {
         keys: 32,
         bytes: 128 << 10,
@@ -65,7 +75,9 @@ impl BatchMemory {
         }
     }
 
-    /// Reserves memory for a request's key list until the permit is dropped.
+    /// Reserves memory for a request's key list until the returned permit is dropped. Returns
+    /// `None` for a short list, which needs no reservation. Fails with `SlowDown` if too little
+    /// memory is free.
     pub(super) fn reserve_list(
         &self,
         objects: &[ObjectToGet],

@@ -48,7 +48,7 @@ impl Handler {
     /// Reads the objects, in order. `None` means that GetObject must read the object or report its
     /// error.
     pub(super) async fn read_small(&self, reads: &[&SmallRead]) -> Vec<Option<BufferedObject>> {
-        // Repair yields to reads in progress.
+        // Register as a running read, because background repair slows down while clients read.
         let _in_progress = self.blobs.readers().begin();
         let locations: Vec<_> = reads.iter().map(|read| read.location()).collect();
         let blobs = self.blobs.get_small(&locations).await;
@@ -81,7 +81,8 @@ impl Handler {
         let len = read.range.end - read.range.start;
         if len == version.size {
             let all = stream::iter(bytes).map(Ok).boxed();
-            // If verification fails, the fallback to GetObject reports the object's name.
+            // The name for the error message is empty, because this error is discarded. GetObject
+            // then reads the object again, and reports the failure with its name.
             let verified = verify_whole_object(version, String::new(), all)
                 .await
                 .ok()?;

@@ -100,7 +100,8 @@ impl Handler {
             Ok(rows) => Ok(FoundMany {
                 rows: rows
                     .into_iter()
-                    // The source may have a newer object.
+                    // Leave imported objects to a separate lookup, because the source may have a
+                    // newer one.
                     .filter(|row| base != Some(Base::Source) || !row.0.is_imported())
                     .map(|row| (row.0.key.clone(), Arc::new(row)))
                     .collect(),

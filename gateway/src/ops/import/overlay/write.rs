@@ -1,9 +1,10 @@
 //! Copies an object from a bucket's *base* before a write changes its key. The base of a fork (a
 //! writable clone) is a snapshot, and that of an importing bucket is another S3 service.
 //!
-//! Commands see only a bucket's own rows. Without the copy, a deleted object would stay visible and
-//! a condition would miss it. `service.rs` calls [`Handler::inherit`] before every write, so a new
-//! write operation does not compile until its input implements [`Write`].
+//! The metadata's commands see only a bucket's own rows. Without the copy, a delete would leave the
+//! base's object visible, and a write's condition would not see that object. `service.rs` calls
+//! [`Handler::inherit`] before every write, so a new write operation does not compile until its
+//! input implements [`Write`].
 
 use futures::FutureExt;
 use holdfast_metadata::identity::BucketContext;
@@ -137,7 +138,8 @@ changes!(RenameObjectInput => |it| Some((&it.bucket, Keys::Two(&it.source, &it.k
 changes!(DeleteObjectsInput => |it| Some((&it.bucket, Keys::Listed(&it.objects))));
 changes!(PutObjectTaggingInput, PutObjectAclInput, PutObjectRetentionInput, PutObjectLegalHoldInput
     => |it| Some((&it.object.bucket, Keys::One(KeyWrite::Update(&it.object.key, it.object.version_id.as_ref())))));
-// An upload changes its key when it is completed. A group's keys were inherited when its writes were staged.
+// These operations change no key themselves. An upload changes its key only when it is completed.
+// The keys of an atomic group were copied from the base when its writes were staged.
 changes!(CreateMultipartUploadInput, UploadPartInput, UploadPartCopyInput, AbortMultipartUploadInput,
     CreateGroupInput, GroupInput => |_| None);
 changes!(BucketInput, CreateBucketInput, DeleteBucketInput, PutBucketAclInput, PutBucketCorsInput,
