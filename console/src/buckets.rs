@@ -179,7 +179,7 @@ fn resource_prefixes(identity: &Identity) -> BTreeSet<ResourcePrefix> {
         let limit_prefixes: BTreeSet<ResourcePrefix> =
             limit.allowed_resources().filter_map(parse).collect();
         // The key can't exceed its limiting policy. If that policy names only exact buckets, the
-        // user's wildcard patterns are redundant.
+        // key can use no others, so the user's wildcard patterns need not be searched.
         if limit_prefixes
             .iter()
             .all(|it| matches!(it, ResourcePrefix::Folder(..)))

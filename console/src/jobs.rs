@@ -1,10 +1,10 @@
 //! Deletes a folder in a background job.
 //!
-//! The process that received the request counts the objects and then deletes them with the user's
-//! key. It saves its position in the job's record several times a second. If the record stops
-//! changing, the next process that lists the user's jobs takes over from that position. A process
-//! stops working as soon as it finds that another writer has changed the record. Users stop a job
-//! through the same mechanism.
+//! The process that received the request counts the objects, and then deletes them with the user's
+//! key. It saves its position in the job's record in the database several times a second. If the
+//! record stops changing, the next process that lists the user's jobs takes over from that
+//! position. A process stops working as soon as it finds that someone else has changed the record.
+//! So a user stops a job simply by a change to its record.
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -352,8 +352,9 @@ impl Console {
     /// Deletes an object. Returns false if it is newer than `as_of_ms`, which is checked when the
     /// delete commits.
     ///
-    /// The ETag condition also detects a replacement by a replica with an older date, but it needs
-    /// permission to read the object.
+    /// The delete also has an ETag condition. That detects an object that was replaced by a
+    /// replica, which keeps its original date and so may look old. The condition needs permission
+    /// to read the object, so after a 403 the delete is repeated without it.
     async fn delete(
         &self,
         user: &User,

@@ -183,8 +183,8 @@ impl AdminService for Console {
             None => assets::serve(path, &request),
         };
         let mut response = reply.unwrap_or_else(|error| error.response(id));
-        // Mark successful reads as routine, because open pages poll. Object reads are logged like
-        // those on the S3 listener.
+        // Open pages poll, so mark successful reads as routine, which logs them only at DEBUG
+        // level. Object reads are logged like those on the S3 listener.
         if is_read && response.status().as_u16() < 400 && !["api/s3", "api/archive"].contains(&path)
         {
             response.extensions_mut().insert(Routine);

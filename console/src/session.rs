@@ -108,10 +108,12 @@ impl Console {
         Ok(Session { record, user })
     }
 
-    /// Stores a record, unless `session` is revoked meanwhile.
+    /// Stores a record, such as a share link, on behalf of `session`. Fails if the session is
+    /// revoked meanwhile.
     ///
-    /// A revocation deletes sessions before other records. So either the write to the session's row fails, or the
-    /// revocation finds the new record.
+    /// The record is added first, and then the session's own row is rewritten. A revocation deletes
+    /// sessions before other records. So either that rewrite fails and the record is removed here,
+    /// or the revocation finds the new record.
     pub(crate) async fn add_record(&self, session: &Session, record: &ConsoleRecord) -> Reply<()> {
         let (metadata, own) = (self.metadata(), &session.record);
         metadata.add_console_record(record.clone()).await?;
@@ -310,14 +312,14 @@ fn new_token() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
-/// Derives the random part of the session token from the cookie. Share links contain it, so it must
-/// not reveal the cookie.
+/// Derives the random part of the temporary credentials' session token from the cookie. Share links
+/// contain that token, so it must not reveal the cookie.
 fn seed(token: &str) -> String {
     hash(&["session token", token])
 }
 
-/// Binds a session to the key's secret, because a key can be recreated with the same id and a
-/// different secret.
+/// Returns a hash that is stored with a session, and binds it to the key's secret. A key can be
+/// recreated with the same id and a different secret, which must end its sessions.
 fn proof(token: &str, user: &User) -> String {
     hash(&[token, &user.secret])
 }
