@@ -1,8 +1,9 @@
 //! Detects that MinIO is running on the *volume* (its drive folders), or has run again. MinIO holds
 //! no lock that would show this.
 //!
-//! Each start recreates `.minio.sys/tmp`, each write passes through it, and an idle server tests
-//! its drives there every 15 seconds.
+//! Each start of MinIO recreates the folder `.minio.sys/tmp`, each write passes through that
+//! folder, and an idle server tests its drives there every 15 seconds. So the modification times in
+//! that folder show when MinIO last ran.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -16,7 +17,8 @@ const QUIET_FOR: Duration = Duration::from_secs(35);
 /// The traces of MinIO's last work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Activity {
-    /// Changes whenever MinIO has run. It also changes if the volume is copied without its dates.
+    /// A hash of the names and modification times in MinIO's temporary folders. It changes whenever
+    /// MinIO has run. It also changes if the volume is copied without its dates.
     pub stamp: String,
     newest: Option<SystemTime>,
 }
@@ -47,12 +49,14 @@ impl Activity {
         }
     }
 
-    /// Whether MinIO has run since it left `stamp`. False for folders that it has never used.
+    /// Returns whether MinIO has run since `stamp` was read. False for folders that MinIO has never
+    /// used.
     pub fn is_after(&self, stamp: &str) -> bool {
         self.newest.is_some() && self.stamp != stamp
     }
 
-    /// Whether MinIO may still be running. A date that is far in the future was set by another clock.
+    /// Returns whether MinIO may still be running. A date that is far in the future does not count,
+    /// because another machine's clock must have set it.
     pub fn is_recent(&self) -> bool {
         self.newest
             .is_some_and(|at| at.elapsed().unwrap_or_else(|early| early.duration()) < QUIET_FOR)

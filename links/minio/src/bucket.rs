@@ -85,7 +85,9 @@ pub(crate) fn is_bucket_name(name: &str) -> bool {
         && name.ends_with(is_edge)
 }
 
-/// A bucket exists if half of a set has its folder, or may have it.
+/// Fails unless the bucket exists. It exists if half the drives of some set have its folder. It
+/// also counts as existing if a majority may have the folder, when missing and unreadable drives
+/// are included.
 pub(crate) fn check_exists(sets: &[Set], bucket: &str) -> Result<()> {
     let is_in = |set: &Set| {
         let (mut present, mut unknown) = (0, set.missing());

@@ -1,4 +1,5 @@
-//! Which folders form which erasure sets, by each drive's `format.json`.
+//! Finds which of MinIO's drive folders form which erasure sets, from each drive's `format.json`. A
+//! *pool* is a group of sets that were added together, and the *volume* is all the folders.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +16,7 @@ const MAX_FOLDERS: usize = 1000;
 /// The drives that share the shards of an object.
 #[derive(Clone)]
 pub(crate) struct Set {
-    /// The first drive of its pool, which tells pools apart.
+    /// Identifies the set's pool, by the id of that pool's first drive.
     pool: String,
     /// Number of drives in the set, including missing ones.
     pub(crate) width: usize,
@@ -139,7 +140,8 @@ fn check_quorum(set: &Set) -> Result<()> {
 }
 
 impl Volume {
-    /// The sets without the drives that were unmounted since, whose mount points would look like empty drives.
+    /// Returns the sets without the drives that were unmounted since the volume was opened. Their
+    /// mount points would look like empty drives.
     pub(crate) fn mounted_sets(&self) -> Result<Vec<Set>> {
         let mut sets = self.sets.clone();
         for set in &mut sets {
@@ -208,7 +210,8 @@ pub(crate) fn for_each_subfolder(path: &Path, mut visit: impl FnMut(&str)) -> st
     Ok(())
 }
 
-/// The folders in the address of a link: MinIO's arguments, with commas between them.
+/// Parses the address of an import's source into folders. The address is MinIO's command-line
+/// arguments, with commas between them.
 pub fn folders_of(address: &str) -> Result<Vec<PathBuf>> {
     let mut folders = Vec::new();
     address

@@ -15,15 +15,15 @@ use crate::drives::{Set, for_each_subfolder};
 use crate::votes::FOLDER_SUFFIX;
 use crate::{Error, Result};
 
-/// About a million names of 40 bytes, while a window is read.
+/// Memory limit of one window: about a million names of 40 bytes.
 const WINDOW_BYTES: usize = 48 << 20;
 const CACHE_BYTES: usize = 96 << 20;
 /// Folders with fewer names are not cached.
 const MIN_CACHED_NAMES: usize = 500;
 const CACHE_TTL: Duration = Duration::from_secs(300);
 
-/// A range of one folder's names, starting at `first`. A name with the suffix that stands for a
-/// key's final slash is included both with and without it.
+/// A range of one folder's names, starting at `first`. MinIO stores the key `a/` in the folder
+/// `a__XLDIR__`. Such a name is included both with and without that suffix.
 #[derive(Default)]
 pub(crate) struct Window {
     first: String,
@@ -57,8 +57,9 @@ impl Window {
         self.text.push_str(name);
     }
 
-    /// Adds a name. The first `sorted` names are already in order. Most drives repeat the names of
-    /// the first drive.
+    /// Adds a name, unless it is among the first `sorted` names, which are in order. That check
+    /// pays off because most drives repeat the names of the first drive. If the window then exceeds
+    /// `max_bytes`, its later half is dropped.
     fn add(&mut self, name: &str, sorted: &mut usize, max_bytes: usize) {
         let is_known = || {
             self.spans[..*sorted]

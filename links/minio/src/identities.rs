@@ -1,6 +1,6 @@
 //! MinIO's users, groups, policies and service accounts, in the form of `mc admin cluster iam export`.
 //!
-//! One unreadable entry fails all of them, because it may hold a Deny.
+//! If one entry is unreadable, the whole export fails, because that entry may hold a Deny.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,8 @@ impl Volume {
             .collect())
     }
 
-    /// The files `config/iam/FOLDER NAME SUFFIX`, by name.
+    /// Reads the files below `config/iam/` whose paths are `folder`, a name and `suffix`. Returns
+    /// their converted contents by name.
     fn entries(
         &self,
         folder: &str,

@@ -127,8 +127,9 @@ impl Volume {
     }
 }
 
-/// Whether an error shows that the path does not exist, rather than that it can't be read. The key `x/xl.meta` has
-/// its folder where the key `x` would have its file.
+/// Returns whether an error shows that the path does not exist, rather than that it can't be read.
+/// `IsADirectory` counts: an object with the key `x/xl.meta` creates a folder at the path where the
+/// key `x` would have its metadata file.
 fn is_absent(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidFilename, IsADirectory, NotADirectory, NotFound};
     matches!(

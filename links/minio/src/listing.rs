@@ -1,8 +1,9 @@
 //! Lists a bucket in the order of its keys, by a walk over the folders in which MinIO stores them.
 //!
-//! The folder `a` can hold the key `a` and keys that begin with `a/`. Other names sort between
-//! those, as in `a`, `a-b`, `a/b`, `a0`. So a folder's content waits until the walk has passed
-//! `a/`. Unlike MinIO, this lists `a/b` beside `a`.
+//! The folder `a` can hold both the key `a` and keys that begin with `a/`. Other names sort between
+//! those, as in `a`, `a-b`, `a/b`, `a0`. So the walk can't enter a folder right after it has listed
+//! the folder's own key. The folder stays *pending* until the walk reaches the position of `a/`.
+//! Unlike MinIO, this lists `a/b` even if there is an object `a`.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -184,7 +185,8 @@ impl Walk<'_> {
         self.flush(&mut pending, None)
     }
 
-    /// Visits the pending folders that sort before `key`. The last one sorts first.
+    /// Visits the pending folders that sort before `key`, or all of them for `None`. `pending` is a
+    /// stack, whose last entry sorts first.
     fn flush(&mut self, pending: &mut Vec<String>, key: Option<&str>) -> Result<ControlFlow<()>> {
         while let Some(folder) = pending.pop_if(|it| key.is_none_or(|key| it.as_str() < key)) {
             if folder_of(&folder).is_some() && self.folder(&folder)?.is_break() {

@@ -17,7 +17,8 @@ use crate::{Error, Result, SYSTEM_FOLDER, Volume, bucket, is_absent, xl_meta};
 /// The name of MinIO's own folder after [`Volume::retire`]. It is not hidden, and is not a valid
 /// bucket name.
 pub(crate) const RETIRED_FOLDER: &str = "_minio-released";
-/// A file with the id of the retired deployment, which outlasts that folder.
+/// The name of a file that holds the id of the retired MinIO deployment. It remains if the operator
+/// deletes the renamed folder.
 const RETIRED_ID: &str = "_holdfast-released-minio";
 const SAMPLE_LEN: usize = 20;
 /// The unit in which file systems give out space.
@@ -208,7 +209,8 @@ impl Volume {
                 .map(|it| it.0)
                 .filter(is_retired)
                 .filter_map(|it| id_in(&it))
-                // A drive with both has been restored from MinIO's backup.
+                // Ignore the id file on a drive that also has MinIO's own folder again. That drive
+                // has been restored from a backup of MinIO.
                 .chain(
                     folders
                         .iter()
@@ -249,7 +251,7 @@ impl Volume {
 /// Each entry's path, and whether it is a folder. Entries that can't be read are left out.
 fn entries(folder: &Path) -> Result<impl Iterator<Item = (PathBuf, bool)> + use<>> {
     let entries = match fs::read_dir(folder) {
-        // A release that is running has removed it.
+        // The folder may have been removed meanwhile, by the deletion of imported keys.
         Err(error) if is_absent(&error) => None,
         entries => Some(entries.map_err(|error| Error::io("list", folder, &error))?),
     };

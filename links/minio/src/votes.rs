@@ -2,8 +2,9 @@
 //! drive's record counts as one vote.
 //!
 //! A write that MinIO acknowledged is on at least as many drives as it has data shards, and on a
-//! majority. So a version with enough shards is *accepted*. One with fewer is a *remnant*, unless
-//! the unreadable drives could complete it.
+//! majority of its erasure set. So a version with enough shards is *accepted*. A version with fewer
+//! is a *remnant*, and is ignored. If the unreadable drives could hold its missing shards, nothing
+//! can be decided, and the key is reported as unreadable.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -69,8 +70,9 @@ pub(crate) fn folder_of(key: &str) -> Option<String> {
         .then(|| format!("{path}{suffix}"))
 }
 
-/// Determines a key's versions. Every set is read, so the hash by which MinIO chose one does not
-/// matter. Among pools the newest write of an id wins.
+/// Determines a key's versions. Every erasure set is read, so the hash by which MinIO chose the
+/// key's set does not matter. If several server pools have the same version id, the newest write
+/// wins.
 pub(crate) fn decide(sets: &[Set], bucket: &str, key: &str) -> Result<Decision> {
     let mut decision = Decision::default();
     let Some(folder) = folder_of(key) else {

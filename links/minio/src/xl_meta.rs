@@ -87,7 +87,8 @@ impl Record {
     }
 }
 
-/// The versions in a key's folder. Reads the inline shards only if they come before the end of the first page.
+/// Reads the versions in a key's folder. The file is read in growing steps until they can be
+/// parsed, so that most of the inline shards after them are never read.
 pub(crate) fn read_records(folder: &Path) -> io::Result<Vec<Record>> {
     let (mut file, mut bytes) = (File::open(folder.join(FILE))?, Vec::new());
     bytes.reserve(FIRST_READ_LEN as usize);
@@ -144,7 +145,8 @@ fn parse_checked(bytes: &[u8]) -> Option<XlMeta<'_>> {
     })
 }
 
-/// Each version has a header and a body. The body repeats all that is needed of the header.
+/// Parses the newest format, in which each version has a header and a body. The header is skipped,
+/// because the body repeats all that is needed from it.
 fn indexed(mut bytes: &[u8]) -> Option<Vec<Record>> {
     let mut next = || msgpack::read(&mut bytes);
     let (_header_version, body_version, count) = (next()?, next()?.count()?, next()?.count()?);
