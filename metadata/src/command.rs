@@ -32,8 +32,9 @@ pub const COMPLETED_UPLOAD_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long an open upload is kept after its last part, unless a lifecycle rule applies.
 pub const UPLOAD_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How long outcome rows and the rows of dead or condemned blobs are kept. This is far longer than
-/// any COMMIT can be in flight.
+/// How long the rows that show whether an operation committed are kept: those of `outcomes`, and
+/// those of blobs that were deleted or barred from being published. This is far longer than any
+/// COMMIT can be in flight.
 pub const OUTCOME_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Creates a bucket.
@@ -97,7 +98,7 @@ impl NewBlob {
         })
     }
 
-    /// Returns the length before encryption, which is what slices refer to.
+    /// Returns the length before encryption. Objects refer to byte ranges of that content.
     pub fn content_len(&self) -> u64 {
         self.seal.as_ref().map_or(self.len, |seal| seal.content_len)
     }
@@ -419,7 +420,8 @@ pub struct CompleteUpload {
     pub origin: Origin,
 }
 
-/// The result of the sweep's attempt to claim a blob for deletion.
+/// The result of an attempt by the sweep (the worker that frees deleted data) to mark a blob as
+/// dead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SweepOutcome {
     /// No reference is left. The blob is permanently dead, and its fragments may be deleted.
@@ -430,7 +432,9 @@ pub enum SweepOutcome {
     Unknown,
 }
 
-/// The result of condemning the blob of an unknown fragment, which races with publishing it.
+/// The result of *condemning* the blob of a fragment that the metadata does not know. That bars the
+/// blob's id from being published, so that the fragment can be deleted. A running write may publish
+/// the blob first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CondemnOutcome {
     /// The id can no longer be published.

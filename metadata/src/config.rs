@@ -60,10 +60,11 @@ pub struct MetadataConfig {
     /// process skips the extra work.
     #[serde(default)]
     pub in_regions: bool,
-    /// The region of each PostgreSQL server. If empty, all reads are strong.
+    /// The region of each PostgreSQL server. If empty, all reads go to the leader.
     #[serde(default)]
     pub servers: Vec<DatabaseServer>,
-    /// Whether this process connects to its region's server for reads that need not be strong.
+    /// Whether this process connects to its region's PostgreSQL server, usually a standby, for
+    /// reads that accept slightly stale data.
     #[serde(default)]
     pub local_reads: bool,
 }

@@ -110,8 +110,9 @@ pub enum MetadataError {
     /// written.
     #[error("an encrypted upload has parts that are not encrypted")]
     PlainParts(Vec<u32>),
-    /// Respond with 503: this attempt's id was condemned or aborted and can never be published. The
-    /// client may retry by sending the bytes again.
+    /// Respond with 503: this write's id can never be published. Either a worker took its fragments
+    /// for garbage, or the write was resolved as aborted. The client may retry by sending the bytes
+    /// again.
     #[error("the attempt was fenced off before it was published")]
     Fenced,
     /// Respond with 503: drives were removed during the write, and the remaining ones hold fewer
@@ -129,9 +130,9 @@ pub enum MetadataError {
     /// Respond with 503 and this message: a master key is missing, or a secret is damaged.
     #[error(transparent)]
     Secret(#[from] crate::identity::SecretFault),
-    /// Free nothing, and tell the client that the change may have been committed. Any command can
-    /// fail this way. Holds the command's attempt id, if it has one, with which the outcome can be
-    /// resolved later.
+    /// The change may have been committed. Do not delete the bytes that it would have published,
+    /// and tell the client so. Any command can fail this way. Holds the command's attempt id, if it
+    /// has one, with which the outcome can be resolved later.
     #[error("the metadata database did not confirm a commit. {MAY_HAVE_TAKEN_EFFECT}")]
     OutcomeUnknown(Option<OpId>),
     /// Run the request again without the cache: its key, rights or bucket may have changed. Nothing
@@ -145,7 +146,8 @@ pub enum MetadataError {
     /// was changed.
     #[error("too many writes of this key are waiting")]
     KeyBusy,
-    /// Respond with 503: see [`crate::objects::write_order`]. Nothing was changed.
+    /// Respond with 503: the write was delayed, and a later write has changed its key meanwhile.
+    /// See [`crate::objects::write_order`]. Nothing was changed.
     #[error("the write was delayed, and a later one has changed its key")]
     Overtaken,
     /// Respond with 503, retry later: too many commands are waiting, or the database is offline.

@@ -93,7 +93,8 @@ pub struct Metadata {
     pub(crate) fence: Option<Fence>,
     /// The ids to which the bucket and version names in this handle's commands must resolve.
     pub(crate) pin: AuthorizedTarget,
-    /// The cached contexts on which this handle's request relies.
+    /// The cached rights and bucket settings with which this handle's request was authorized. Its
+    /// statements check that they are still current.
     pub(crate) assumption: Option<Arc<Assumption>>,
     /// The replica that serves this handle's queries instead of the leader.
     pub(crate) replica: Option<Arc<Replica>>,
@@ -115,7 +116,8 @@ pub(crate) struct Inner {
     pub(crate) replication_hint: ReplicationHint,
     pub(crate) hold: parking_lot::RwLock<Option<Hold>>,
     pub(crate) floors: parking_lot::Mutex<FloorTracker>,
-    /// Held while a short page of a snapshot is completed in the background.
+    /// Held while the background task runs that reads the rest of a snapshot listing's page, so
+    /// that only one runs at a time.
     pub(crate) storing_ranges: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -173,9 +175,10 @@ impl Metadata {
         Ok(metadata)
     }
 
-    /// A handle that refuses every command and query, and offers a [local view](Self::local_view)
-    /// while the region's own PostgreSQL server has the `saved` [position](Self::position_to_save).
-    /// It never looks for a leader.
+    /// Opens a handle for a process that starts while PostgreSQL's leader is unreachable. It
+    /// refuses every command and query, and never looks for a leader. It only offers reads from the
+    /// region's own standby ([`Self::local_view`]), provided that the standby has reached the
+    /// `saved` [position](Self::position_to_save).
     ///
     /// # Errors
     /// `Address`, `Servers`, `Unsafe`.
@@ -289,7 +292,8 @@ impl Metadata {
         self.run_job(Job::new(command), C::SHAPES_NEW_BYTES)
     }
 
-    /// Commands with the same type of result share this code.
+    /// Runs a submitted command. This is generic only over the result's type, so that commands with
+    /// the same type of result share the compiled code.
     async fn run_job<T>(
         &self,
         (mut job, receiver): (Box<Job>, oneshot::Receiver<Result<T>>),

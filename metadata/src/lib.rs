@@ -5,10 +5,10 @@
 //! values that it stores. The same commands and queries run on two databases, SQLite and
 //! PostgreSQL, and pass one conformance suite on both.
 //!
-//! Each feature has one folder. Its first file has its values. Beside it are `commands` and
-//! `queries` (the writes and the reads of one transaction), `table` (the statements on one table)
-//! and `methods` (methods of the handle that need more than one transaction, or a cache). Every
-//! query is bounded by its LIMIT, or by the rows of one key or blob.
+//! Each feature has one folder. Its root module defines its types. Its submodules are `commands`
+//! and `queries` (the writes and the reads of one transaction), `table` (the statements on one
+//! table) and `methods` (methods of the handle that need more than one transaction, or a cache).
+//! Every query is bounded by its LIMIT, or by the rows of one key or blob.
 //!
 //! Below the features are `sql` (a transaction on either database), `engine` (runs transactions)
 //! and `schema`.

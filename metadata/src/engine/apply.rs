@@ -27,20 +27,23 @@ pub(crate) trait Apply: Send + Sync + 'static {
     /// caches.
     const MAY_CHANGE_SETTINGS: bool = true;
 
-    /// Whether the command changes how or where a PUT writes its bytes. A PUT may use a cached
-    /// context, so on PostgreSQL such a command returns only when no gateway uses an earlier
-    /// context any more.
+    /// Whether the command changes how or where a PUT writes its bytes. Gateways cache the bucket
+    /// settings that decide this. On PostgreSQL, such a command therefore returns only when no
+    /// gateway uses settings from before it any more.
     const SHAPES_NEW_BYTES: bool = false;
 
-    /// Whether a gateway far from the database may send the writes together with the COMMIT. See
-    /// [`crate::sql::buffer`]. The check that the client is still connected then precedes the
-    /// writes. A write that takes a lock must therefore fail its row count if another request has
-    /// overtaken it.
+    /// Whether a gateway far from the database may hold back the command's writes, and send them
+    /// together with the COMMIT. See [`crate::sql::buffer`].
+    ///
+    /// The check that the client is still connected then comes before the writes have taken their
+    /// locks, so a newer request may change the same row in between. A write that takes a lock must
+    /// detect that, by changing fewer rows than expected, which fails the transaction.
     const BUFFERS_WRITES: bool = false;
 
-    /// Returns the id of the attempt, whose row shows the outcome when the reply to COMMIT is lost.
-    /// A command without an id fails with `OutcomeUnknown` in that case. Every commit must write
-    /// the row, because a missing row on a new leader means that the commit was lost.
+    /// Returns the command's operation id. The command must insert a row with this id in every
+    /// commit. If the reply to COMMIT is lost, that row shows whether the commit happened, and a
+    /// missing row on a new leader shows that a failover lost it. A command without an id fails
+    /// with `OutcomeUnknown` when the reply is lost.
     fn op(&self) -> Option<OpId> {
         None
     }
@@ -68,8 +71,8 @@ pub(crate) trait Apply: Send + Sync + 'static {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome>;
 }
 
-/// Commands of one kind take their locks in the same round trips, so a set of them keeps the order
-/// of locks.
+/// The kinds of commands that may share a set. Commands of one kind take the same kinds of locks in
+/// the same round trips, so running them together preserves the lock order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum SetKind {
     Objects,

@@ -38,7 +38,8 @@ pub(super) async fn outcome<T>(
     result: oneshot::Receiver<Result<T>>,
     op: Option<OpId>,
 ) -> Result<T> {
-    // Counted first, because a caller's timeout does not stop a commit.
+    // Count the command before waiting. If the caller times out and drops this future, the command
+    // may still commit.
     let _unwatched = COMMITS.try_with(|it| it.set(it.get() + 1));
     let result = result.await;
     let result = result.unwrap_or(Err(MetadataError::OutcomeUnknown(op)));

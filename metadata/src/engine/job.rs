@@ -31,7 +31,7 @@ pub(crate) struct Job<C: ?Sized = dyn AnyCommand> {
 }
 
 impl Job {
-    /// Returns a job of the process itself, and the receiver for its result.
+    /// Returns a job that no client has requested, and the receiver for its result.
     pub(crate) fn new<C: Apply>(command: C) -> (Box<Self>, oneshot::Receiver<Result<C::Outcome>>) {
         let (sender, receiver) = oneshot::channel();
         let job = Job {
@@ -60,11 +60,12 @@ impl Job {
             Ok(()) => self.command.apply(tx).await,
             Err(error) => Err(error),
         };
-        // A client that has disconnected may have retried the write elsewhere, and written newer
-        // data since. A client that disconnects after this check cannot overtake the command, which
-        // already holds its locks.
+        // Roll back if the client has disconnected. It may have retried the write on another
+        // gateway, and written newer data since, which this command would overwrite. A disconnect
+        // after this check is harmless: the command already holds its locks, so any retry is
+        // ordered after it.
         let result = result.and_then(|()| self.requester.check_present());
-        // Other commands may share the transaction.
+        // Clear the pin, because other commands may run in the same transaction afterwards.
         tx.pin = AuthorizedTarget::default();
         result.inspect_err(|error| self.refuse(error.clone()))
     }

@@ -93,8 +93,8 @@ impl EngineContext {
 /// How much a query reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Extent {
-    /// A `Lookup` whose statements each find a few rows by a key. On PostgreSQL, concurrent clients
-    /// share them.
+    /// A `Lookup` whose statements each find a few rows by a key. On PostgreSQL, such statements of
+    /// concurrent clients are merged into one.
     Key,
     /// A few rows or one page, found by an index. SQLite runs it on the caller's thread.
     Lookup,
@@ -315,7 +315,7 @@ pub(crate) enum Snapshot {
 pub(crate) struct Reader {
     engine_context: EngineContext,
     lent: Box<dyn BorrowedConnection>,
-    /// The server that the connection belongs to.
+    /// The timeout of the reader's queries, and the server that must stay usable for them.
     bounds: QueryLimits,
 }
 
@@ -387,15 +387,16 @@ impl Reader {
         self.engine_context.tx(self.lent.connection())
     }
 
-    /// Like `tx`, for a request whose context may come from the cache.
+    /// Like `tx`, for a request that was authorized with cached rights and settings. The query
+    /// fails if they turn out to be outdated.
     pub(crate) fn tx_assuming(&mut self, assumption: Option<&Arc<Assumption>>) -> Tx<'_> {
         let mut tx = self.tx();
         tx.assume(assumption, Purpose::Query);
         tx
     }
 
-    /// Returns the connection to its pool. This saves a ping if the query has received all its
-    /// responses.
+    /// Ends the query. If it has received all its responses, the connection returns to its pool
+    /// without the ping that would otherwise test it.
     pub(crate) fn finish(self, error: Option<&MetadataError>) {
         let is_complete = matches!(
             error,

@@ -9,9 +9,11 @@
 //! on, in the order bucket, upload, key, blobs. Serialization failures and deadlocks are retried.
 //! So are transactions that a broken connection or a failover interrupted before their COMMIT.
 //!
-//! If the reply to a COMMIT is lost, or no standby has confirmed it, the outcome is resolved by
-//! inserting the same attempt as aborted. Whichever row was inserted first determines the outcome.
-//! The outcome of a command without such a row stays [unknown](super::commits).
+//! If the reply to a COMMIT is lost, or no standby has confirmed it, the engine must find out
+//! whether the command took effect. Most commands that change objects insert a row with their
+//! operation id. The engine inserts a row with the same id, marked as aborted. If the command's row
+//! is there already, it has committed, and otherwise it never can. The outcome of a command without
+//! such a row stays [unknown](super::commits).
 
 pub(crate) mod checks;
 mod imported;
@@ -80,7 +82,8 @@ const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
 /// Begins a query of several statements that see one state.
 const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
-/// Longer than the interval at which clients poll a lock file.
+/// After the condition of a write has failed, conditions are checked before the upload for this
+/// long. It exceeds the interval at which clients poll a lock file with conditional PUTs.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
 
 const RETRY_THRESHOLDS: Duration = Duration::from_secs(600);
@@ -264,7 +267,8 @@ impl PostgresEngine {
         self.shared.leader_state.warnings()
     }
 
-    /// Set before any request uses a leader that has
+    /// Whether the leader is a promoted asynchronous standby, which may lack acknowledged writes.
+    /// The flag is set before any request uses that leader. See
     /// [`crate::recovery::restore_points::Hold::Promoted`].
     pub(crate) fn found_promoted(&self) -> &AtomicBool {
         &self.shared.leader_state.found_promoted
@@ -489,7 +493,8 @@ impl Shared {
             .leader_state
             .connection(leader, access, requester, deadline)
             .await?;
-        // A hook may pause a transaction between its statements.
+        // A test hook may pause a transaction between its statements, which must not count as an
+        // unresponsive server.
         if self.engine_context.hook.is_some() {
             connection.allow_pauses();
         }
@@ -517,8 +522,8 @@ impl Shared {
         }
     }
 
-    /// Takes a command through its keys' queues, its first attempt in a set and its retries, and
-    /// reports the outcome.
+    /// Runs a command from start to end. It waits for its turn behind other commands for the same
+    /// keys, makes the first attempt in a set if it can, retries alone, and reports the outcome.
     async fn run(self: Arc<Self>, mut job: Box<Job>) {
         let deadline = Instant::now() + DEADLINE;
         let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));
@@ -624,7 +629,8 @@ impl Shared {
                         "the commit failed".to_owned(),
                     )));
                 }
-                // Retrying is safe: the next attempt finds our own `aborted` row.
+                // Retrying is safe. If this attempt did commit, the next one finds its `aborted`
+                // row.
                 _ => sleep(Duration::from_millis(100)).await,
             }
         }

@@ -66,20 +66,23 @@ impl DatabaseServer {
 /// The result of [`crate::Metadata::probe_database`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseProbe {
-    /// Whether the configuration requires a synchronous standby, and no takeover has waived that.
+    /// Whether the configuration requires a synchronous standby, and no operator has waived that.
+    /// See [`Self::single_site`].
     pub needs_standby: bool,
     /// The hosts of the URL, then the other configured servers.
     pub servers: Vec<ServerProbe>,
 }
 
 impl DatabaseProbe {
-    /// The leader, if it has reported its vitals.
+    /// The leader and its vitals (transaction id age, replication slots and blocking locks), if it
+    /// has reported them.
     pub fn vitals(&self) -> Option<(&ServerProbe, &Vitals)> {
         let mut servers = self.servers.iter();
         servers.find_map(|it| Some((it, it.vitals.as_ref()?)))
     }
 
-    /// The server that may commit alone since a takeover, according to the leader.
+    /// The server that an operator has allowed to commit without a standby after the loss of the
+    /// other regions (a *takeover*), according to the leader.
     pub fn single_site(&self) -> Option<&ServerProbe> {
         let servers = self.servers.iter();
         let mut leaders = servers.filter(|it| matches!(it.state, ServerState::Leader { .. }));

@@ -109,7 +109,8 @@ impl Claim {
         }
         match self.take(connection).await {
             Ok(()) => {}
-            // PostgreSQL has not yet noticed that our own previous connection is gone.
+            // No other process holds the lock. Our own previous connection still does, because
+            // PostgreSQL has not yet noticed that it is gone. The next check tries again.
             Err(OpenError::InUse(holders)) if holders.is_empty() => {}
             // This is retried on another connection.
             Err(OpenError::Database(error)) => {

@@ -38,7 +38,8 @@ use reserve::Reserve;
 use settings_cache::SettingsCache;
 use writer::{FreeSpace, Writer};
 
-/// Maximum number of images that are read at once, for the journal and for backups.
+/// Maximum number of images (complete copies of the database) that are read at once, for the
+/// journal and for backups.
 const IMAGES: u32 = 8;
 
 /// The size of the writer's page cache, which holds the inner pages of the indexes.
@@ -172,7 +173,7 @@ impl SqliteEngine {
         }
     }
 
-    /// Queues a command for the next group.
+    /// Queues a command for the writer, which commits the waiting commands together.
     pub(super) fn submit(&self, job: Box<Job>) -> Result<()> {
         let queue = self.queue.lock().clone();
         let queue = queue.ok_or_else(closed)?;

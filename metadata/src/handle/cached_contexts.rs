@@ -16,7 +16,8 @@ use crate::identity::Context;
 use crate::identity::context::cache::{Assumption, CacheUse, ContextStatus, RECENT};
 use crate::sql::Tx;
 
-/// Clocks of two machines may run at different rates.
+/// Added to the wait for cached contexts to expire, because the clocks of two machines may run at
+/// different rates.
 const CLOCK_MARGIN: Duration = Duration::from_millis(10);
 
 impl Metadata {
@@ -43,7 +44,9 @@ impl Metadata {
             Requester::Process => None,
             _ => cache.load_permit().await,
         };
-        // A statement that was sent after this call began proves as much as a load.
+        // While this call waited for its permit, another request may have confirmed the cached
+        // context. If that request's statement was sent after this call began, the context is as
+        // current as a newly loaded one.
         let current = cache.get(access_key, bucket, |confirmed| confirmed > began);
         let current = current.filter(|_| self.context_status() == ContextStatus::Current);
         if let Some(cached) = assumed().or(current) {
@@ -77,8 +80,9 @@ impl Metadata {
         assumption.map_or(ContextStatus::Current, Assumption::status)
     }
 
-    /// Makes sure that this handle's contexts were current. It costs a query only if the handle has
-    /// sent none.
+    /// Checks that the cached contexts that this handle has returned were current. It costs a query
+    /// only if the handle has sent no statement yet, because its first statement includes the
+    /// check.
     ///
     /// # Errors
     /// `StaleContext`.
@@ -91,8 +95,8 @@ impl Metadata {
         }
     }
 
-    /// Returns a handle for cleanup and bookkeeping, which must run whatever the outcome of the
-    /// request.
+    /// Returns a handle that does not check the cached context, and is not tied to the request. It
+    /// is for cleanup and bookkeeping, which must run whatever the outcome of the request.
     pub(crate) fn without_assumption(&self) -> Self {
         Self {
             assumption: None,
@@ -109,7 +113,8 @@ impl Metadata {
         }
     }
 
-    /// A standby's rows are not cached: a weak read takes key, rights and object from one server.
+    /// Whether this handle uses the cache. A handle that reads from a standby does not, because
+    /// such a read must take the access key, the rights and the object from the same server.
     fn caches_contexts(&self) -> bool {
         !self.inner.engine.is_embedded() && self.replica.is_none()
     }

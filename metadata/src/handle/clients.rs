@@ -22,8 +22,8 @@ impl Metadata {
 
     /// Ties a handle from [`Self::for_clients`] to one request: once `disconnected` is cancelled,
     /// commands whose commit has not begun fail with `Abandoned`. Other handles are unaffected.
-    /// With a `timer`, its writes can be `Overtaken`. Its commands take turns with those of other
-    /// callers.
+    /// With a `timer`, a delayed write fails with `Overtaken` if a later one has changed its key.
+    /// The commands of different `caller`s take turns in the database's queue.
     #[must_use]
     pub fn for_request(
         &self,
@@ -49,16 +49,20 @@ impl Metadata {
         self.admits(Access::Writes) && self.admits(Access::Reads)
     }
 
-    /// Returns true if the leader is in another region, a PUT would now get its own transaction,
-    /// and no write condition has failed recently. Checking a condition before the write then costs
-    /// a round trip, and is unlikely to save other writes any delay.
+    /// Whether a conditional PUT should skip checking its condition before it stores its data. The
+    /// commit checks the condition anyway.
+    ///
+    /// That is the case if the leader is in another region, the PUT would now get its own
+    /// transaction, and no write condition has failed recently. The early check then costs a long
+    /// round trip, and is unlikely to save other writes any delay.
     pub fn should_skip_early_condition_check(&self) -> bool {
         let engine = self.inner.engine.with_servers();
         engine.is_some_and(PostgresEngine::should_skip_early_condition_check)
     }
 
-    /// Records that a write's condition has failed. Clients may be polling a lock file, and must
-    /// not queue for its key.
+    /// Records that a write's condition has failed, so that conditions are checked early for a
+    /// while. Clients may be polling a lock file with conditional PUTs. Those should fail before
+    /// they queue for the key's lock, where they would delay the lock file's owner.
     pub fn note_refused_condition(&self) {
         if let Some(engine) = self.inner.engine.with_servers() {
             engine.note_refused_condition();

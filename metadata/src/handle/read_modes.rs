@@ -93,9 +93,10 @@ impl Metadata {
         self.local_reads()?.position_to_save()
     }
 
-    /// Waits until everything that `token` covers is visible on the leader. Call this before a
-    /// session reads from the leader. Returns the token with its transaction horizon cleared, so
-    /// that later reads need not wait for it again.
+    /// Waits until everything that `token` covers is visible on the leader. A commit can be visible
+    /// on a standby before it is on the leader, so call this before a session reads from the
+    /// leader. Returns the token with `xid_horizon` cleared, so that later reads need not wait
+    /// again.
     pub fn catch_up(&self, token: SessionToken) -> BoxFuture<'_, Result<SessionToken>> {
         Box::pin(async move {
             if let Some(engine) = self.inner.engine.with_servers() {
@@ -131,7 +132,8 @@ impl Metadata {
         }
     }
 
-    /// The drive numbers that go with the rows that this handle reads.
+    /// Returns the mapping from the drive numbers in rows to drive ids, for the server that this
+    /// handle reads from.
     pub(crate) fn queried_drives(&self) -> &DriveNumbers {
         self.replica
             .as_deref()

@@ -1,13 +1,14 @@
-//! The two tokens that schema 13 adds to `meta`, and the triggers that replace one of them,
-//! `context_generation`. Gateways cache keys, policies and bucket settings for as long as that
-//! token is unchanged.
+//! Creates two rows of `meta` in schema version 13, each with a random token that signals a change.
+//! Commands replace `iam_version` when they change users, roles or policies. Triggers, also created
+//! here, replace `context_generation`. Gateways cache access keys, policies and bucket settings for
+//! as long as `context_generation` is unchanged.
 //!
 //! With triggers, no command can omit the update, and older binaries perform it too. Tables that
 //! object writes change must not be watched, because all writers would queue for one row.
 
 use super::Dialect;
 
-/// The tables that a request context is read from.
+/// The tables whose rows gateways cache. A change to any of them replaces the token.
 const WATCHED: [&str; 11] = [
     "access_keys",
     "accounts",
@@ -22,8 +23,9 @@ const WATCHED: [&str; 11] = [
     "policies",
 ];
 
-/// Replaces the token once per transaction. The schema is explicit because a move sets tables aside
-/// in another one.
+/// The trigger function, which replaces the token once per transaction. It names the table's
+/// PostgreSQL schema explicitly, because moving the metadata to another database leaves the old
+/// tables and their triggers in a separate schema.
 const POSTGRES_FUNCTION: &str = "\
     CREATE OR REPLACE FUNCTION holdfast_replace_generation() RETURNS trigger LANGUAGE plpgsql AS $body$ \
     BEGIN \
@@ -37,7 +39,8 @@ const POSTGRES_FUNCTION: &str = "\
 
 /// The statements that create the tokens and the triggers.
 pub(super) fn statements(dialect: Dialect) -> String {
-    // A journal replay runs this migration again and must produce the same rows.
+    // On SQLite the first token is fixed. A replay of the metadata journal runs this migration
+    // again, and must produce the same rows.
     let first = dialect.pick(
         "'00000000000000000000000000000000'",
         "replace(CAST(gen_random_uuid() AS TEXT), '-', '')",

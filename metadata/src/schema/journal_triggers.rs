@@ -9,14 +9,17 @@ use crate::recovery::row_journal::{QUEUE_LIMIT_ROWS, TRIM_LOCK, UNJOURNALLED_TAB
 
 const FIRST_VERSION: u64 = 19;
 
-/// The only column whose updates are captured, for tables that are updated every few seconds in an
-/// idle cluster. A restore does not rely on their other columns being recent.
+/// Tables that are updated every few seconds even in an idle cluster, each with the one column
+/// whose change is journalled. Other updates are skipped, because a restore does not rely on the
+/// other columns being recent.
 pub(crate) const WATCHED_COLUMNS: [(&str, &str); 2] = [
     ("drive_marks", "behind_ms"),
     ("worker_leases", "generation"),
 ];
 
-/// The statements that follow a schema step, so that the journal continues across it.
+/// Returns the statements that follow a schema step, to keep the journal complete. New tables get
+/// the triggers, and their rows are queued. A step that does more than add makes the journal start
+/// again with a copy of all tables.
 pub(super) fn after_step(version: u64, only_adds: bool) -> String {
     let mut tables = own_tables::as_of(version);
     tables.retain(|it| !DERIVED.contains(it) && *it != UNJOURNALLED_TABLE);

@@ -191,8 +191,9 @@ const STEPS: &[Step] = &[
     },
 ];
 
-/// A process of 0.23 checks `oldest_binary` when it connects, and registers before it serves. This
-/// refuses one that connected just before the upgrade was finished.
+/// A trigger that keeps release 0.23 out of a cluster whose upgrade is finished. Such a process
+/// checks `oldest_binary` only when it connects, so it could connect just before the upgrade is
+/// finished. But it registers in `processes` before it serves, and the trigger then refuses it.
 const REFUSE_OLDER: &str = "\
     CREATE OR REPLACE FUNCTION holdfast_refuse_older() RETURNS trigger LANGUAGE plpgsql AS $body$ \
     BEGIN \
@@ -397,9 +398,10 @@ async fn has_no_others(_: &mut sqlx::SqliteConnection, _: bool) -> Result<(), Op
     Ok(())
 }
 
-/// Prepares for a migration so that it can't harm running processes. Additive steps lock a table
-/// only briefly. All other requests queue behind them while they wait for the lock, so that wait
-/// has a short timeout.
+/// Prepares for a migration so that it can't harm running processes. It locks all other processes
+/// out, unless this is a rolling upgrade whose steps only add. Such steps lock a table only
+/// briefly. But all requests queue behind a step that waits for its lock, so that wait has a short
+/// timeout.
 async fn prepare_migration(
     connection: &mut sqlx::PgConnection,
     only_add: bool,

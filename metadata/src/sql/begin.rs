@@ -95,10 +95,11 @@ impl Tx<'_> {
             }
             return Ok(results);
         }
-        // Only the first message is known to go to a prepared connection.
+        // Statements are prepared only on the leader's pooled connections. A pending `BEGIN` shows
+        // that this is such a connection, so only that message refers to them by name.
         let form = begin.map_or(Form::Text, |_| Form::Prepared);
         let sql = statement::in_turn(begin, statements, form);
-        // A hook recognises statements by their text.
+        // A test hook recognises statements by their text, so it gets the form without `EXECUTE`.
         let hook_text = match self.hook {
             Some(_) => statement::in_turn(begin, statements, Form::Text),
             None => String::new(),

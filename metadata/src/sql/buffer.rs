@@ -19,12 +19,13 @@ use super::begin::{self, Begin};
 use super::prepared::write_list;
 use super::{Connection, Row, Statement, Tx, Value, statement};
 
-/// The prefix of a message that ends with a COMMIT. Session reads find committing transactions by
-/// their query text.
+/// The prefix of a message that ends with a COMMIT. Reads with session consistency wait for
+/// transactions that are committing, and find those by their query text in `pg_stat_activity`.
 pub(crate) const COMMIT_MARKER: &str = "/* COMMIT */ ";
 
-/// These two statements enclose the others in a message with a COMMIT, because any warning in the
-/// response is attributed to the COMMIT.
+/// `HIDE_WARNINGS` and `SHOW_WARNINGS` enclose the other statements in a message with a COMMIT. Any
+/// warning in the response is taken to mean that no standby confirmed the COMMIT, so the other
+/// statements must not send one.
 pub(crate) const HIDE_WARNINGS: &str = "SET LOCAL client_min_messages = error; ";
 pub(crate) const SHOW_WARNINGS: &str = "SET LOCAL client_min_messages = warning; ";
 
@@ -221,8 +222,9 @@ fn write_check(
     };
 }
 
-/// PostgreSQL logs the text of a message that fails, and a buffered write has its values in that
-/// text. A wrapped key in a log would outlive its object and the rotation of its master key.
+/// Whether a write contains an encrypted data key, and so must not be buffered. A buffered write
+/// has its values in the message's text, which PostgreSQL logs if the message fails. A key in that
+/// log would outlive its object and the rotation of its master key.
 fn has_key_material(write: &Statement<'_>) -> bool {
     let count = |text| write.sql.matches(text).count();
     count("wrapped_key") > count("wrapped_key = NULL") || write.values.iter().any(describes_key)

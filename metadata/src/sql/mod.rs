@@ -107,7 +107,8 @@ pub(crate) struct Tx<'c> {
     in_regions: bool,
     clock_is_set: bool,
     rows_visited: u64,
-    /// Only commands on PostgreSQL have these.
+    /// The quota that this transaction has reserved for its writes. `None` except for commands on
+    /// PostgreSQL.
     pub(crate) reservations: Option<Arc<Reservations>>,
     /// The targets that the names in the running command must resolve to.
     pub(crate) pin: AuthorizedTarget,
@@ -198,7 +199,8 @@ impl<'c> Tx<'c> {
         self
     }
 
-    /// Sets a trusted time that differs from the time used for timestamps.
+    /// Sets the time for age-based deletion, where it differs from the time for timestamps. See
+    /// [`Tx::trusted_ms`].
     pub(crate) const fn trusting(mut self, trusted_ms: u64) -> Self {
         self.trusted_ms = trusted_ms;
         self
@@ -248,8 +250,8 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// Returns the time that all age-based deletion must use. It stands still while the clock is
-    /// not trusted.
+    /// Returns the time that all age-based deletion must use. After the clock has jumped, it stands
+    /// still until the clock is trusted again.
     pub(crate) const fn trusted_ms(&self) -> u64 {
         self.trusted_ms
     }
@@ -378,7 +380,8 @@ impl<'c> Tx<'c> {
         Ok(changed)
     }
 
-    /// Returns the counts of [`statement::together`], and its whole row.
+    /// Sends the writes as one statement (see [`statement::together`]). Returns the number of rows
+    /// that each changed, and the statement's whole result row.
     async fn send_together(&mut self, writes: &[Statement<'_>]) -> Result<(Vec<u64>, Row)> {
         self.confirm_context().await?;
         self.begin().await?;

@@ -46,8 +46,8 @@ pub(crate) async fn run<C: Send>(
         running.push(async move { (index, apply(command, &mut tx).await) });
     }
     let (mut reads, mut writes, mut dropouts) = (Vec::new(), Vec::new(), Vec::new());
-    // These requests get no response, so that their commands can't mistake it for a database
-    // result.
+    // The requests that can't be merged. They are kept without a response, which leaves their
+    // commands waiting. A command could mistake an error response for a result from the database.
     let mut unmergeable = Vec::new();
     loop {
         while reads.len() + writes.len() + unmergeable.len() < running.len() {

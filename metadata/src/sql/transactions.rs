@@ -1,9 +1,9 @@
 //! Which transactions are still running, in PostgreSQL's transaction ids.
 //!
-//! The ids are shared by all databases of a server, so a snapshot's `xmin` stops at an open
-//! transaction of any application. A snapshot's `xmax` is one more than the newest id that has
-//! *ended*: running transactions may be above it. Only a newly assigned id (`transaction_id!`) is
-//! above all of them.
+//! The bounds of a snapshot are not enough. The ids are shared by all databases of a server, so an
+//! open transaction of any other application holds a snapshot's `xmin` back. A snapshot's `xmax` is
+//! one more than the newest id that has *ended*, so running transactions may be above it. Only a
+//! newly assigned id (`transaction_id!`) is above all of them.
 
 /// An SQL expression for the transaction id below which every transaction of this database has
 /// ended.

@@ -1,8 +1,9 @@
 //! Makes the change log usable after the database was copied to another server, as by `pg_dump`.
 //!
 //! The log is ordered by transaction ids. If the new server's ids are lower, new changes sort
-//! before every reader's position and are never read. So the existing rows are moved before all
-//! ids, as a restore does. A reader may then get some changes twice, and misses none.
+//! before every reader's position and are never read. So the existing rows get the transaction id
+//! 0, which sorts before all new changes. A restore does the same. A reader may then get some
+//! changes twice, and misses none.
 
 use sqlx::{Connection as _, PgConnection};
 
@@ -26,9 +27,9 @@ const IS_AHEAD: &str = "SELECT EXISTS (SELECT 1 FROM change_consumers \
      OR EXISTS (SELECT 1 FROM heads WHERE last_transaction >= next) \
      FROM (SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT) AS next) AS now";
 
-/// The numbers alone keep each key's changes in order. A reader continues at the lowest number that
-/// it has not passed. Ending the leases makes a running worker drop the positions that it has in
-/// memory.
+/// Sets all stored transaction ids to 0. The change numbers alone still keep each key's changes in
+/// order. Each reader's position is moved to just before the lowest number that it has not read.
+/// Ending the leases makes a running worker drop the positions that it has in memory.
 const REBASE: &str = "UPDATE worker_leases SET until_ms = 0, generation = generation + 1; \
      LOCK TABLE heads, changes, change_consumers, notifications IN EXCLUSIVE MODE; \
      UPDATE change_consumers AS reader SET transaction_id = 0, change_number = COALESCE(\

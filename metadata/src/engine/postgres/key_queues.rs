@@ -1,10 +1,11 @@
 //! Lets only one command per key go to the database at a time.
 //!
-//! A command's *turn* is the time for which it is at the front of its key's queue.
+//! Further commands for the key would only wait in the database for its lock, each occupying a
+//! connection. They wait in a queue in this process instead. A command's *turn* is the time for
+//! which it is at the front of that queue.
 //!
-//! Other commands would only wait there for the key's lock, each occupying a connection. The
-//! database's locks still decide the order between processes, so a collision of two keys' hashes
-//! costs only time.
+//! The database's locks still decide the order between processes. Queues are identified by a hash
+//! of the key, and a collision only makes two keys wait for each other.
 //!
 //! If the wait in a queue exceeds the clients' timeout, every client disconnects before its commit
 //! and the key stops changing. So once a client has timed out in a queue that is making progress,
@@ -49,7 +50,8 @@ pub(super) struct KeyTurn<'q> {
     joined: Instant,
     /// The queue's number of finished turns when this member joined.
     earlier_turns: usize,
-    /// The time that this member waited, or zero if a turn ahead of it stalled.
+    /// How long this member waited while the queue was moving. It is zero if a turn ahead of it
+    /// took longer than [`MAX_WAIT`].
     pub(super) moving_time: Duration,
 }
 
@@ -129,8 +131,8 @@ impl Drop for KeyTurn<'_> {
     }
 }
 
-/// If a client waited for fewer turns, the queue was stalled and its length did not cause the
-/// timeout.
+/// The number of turns that a client must have waited for before its timeout limits the queue. With
+/// fewer, the queue was stalled and its length did not cause the timeout.
 const MIN_TURNS: usize = 4;
 /// A client that disconnects sooner has cancelled its request and not timed out.
 const MIN_TIMEOUT: Duration = Duration::from_millis(500);

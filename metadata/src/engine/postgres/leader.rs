@@ -52,7 +52,8 @@ use isolation::CUT_OFF;
 
 /// Connections that were idle for longer are pinged before use.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
-/// The same limit for when a ping may cost a round trip to another region.
+/// Replaces `TRUSTED_IDLE` in a store with several regions, where a ping may cost a round trip to
+/// another region.
 const TRUSTED_IDLE_IN_REGIONS: Duration = Duration::from_secs(60);
 
 /// How long a failover may take. It takes 20 to 25 s when the old leader's machine dies. Requests
@@ -70,7 +71,8 @@ const UNLEASED: &str =
 const SILENT: &str = "a connection to PostgreSQL went silent";
 const UNRESPONSIVE: &str = "PostgreSQL is reachable, but no pooled connection responds: check its load, its max_connections and the network";
 const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
-/// The cause is unknown: this process may have been suspended, too.
+/// The message after a commit has timed out. It says "perhaps", because this process may also have
+/// been suspended.
 const TIMED_OUT: &str =
     "a commit has timed out, perhaps because no synchronous standby of PostgreSQL confirms commits";
 
@@ -86,7 +88,8 @@ pub(crate) struct Leader {
     standby_rule: Option<StandbyRule>,
     /// Cancelled when another server leads. All work running on this server is then abandoned.
     replaced: CancellationToken,
-    /// Also abandons the running work, but this server may be used again.
+    /// Notified when this process's region is cut off. That also abandons the running work, but
+    /// this server may be used again later.
     cut_off: Notify,
 }
 
@@ -133,13 +136,15 @@ struct LeaderView {
     lacks_standby: bool,
     /// Number of commits so far that may not have reached any standby.
     doubtful_commits: u64,
-    /// Whether one of those commits is visible to other transactions.
+    /// Whether a doubtful commit is visible to other transactions. Requests then wait for a
+    /// barrier.
     is_exposed: bool,
-    /// Whether one of those commits is still waiting for a standby.
+    /// Whether a doubtful commit is still waiting for a standby. Writes are then refused.
     is_stalled: bool,
-    /// When the read lease ends, where one is needed: see `read_lease.rs`.
+    /// The end of the *read lease*: the time until which no other server can have been promoted.
+    /// `None` if no lease is needed. See `read_lease.rs`.
     lease_until: Option<Instant>,
-    /// See `isolation.rs`.
+    /// Whether most PostgreSQL servers do not respond. See `isolation.rs`.
     is_majority_silent: bool,
     check_count: u64,
 }
@@ -639,7 +644,8 @@ impl LeaderState {
         let is_marked: bool = share.fetch_one(&mut *connection).await?;
         if !is_marked && !mutant::active(Mutant::ListFromReplica) {
             self.wake.notify_one();
-            // The waiting request gives up as soon as the new leader is known.
+            // The connection leads to another server. Wait for the watch to find the new leader, at
+            // which point the request that needs this connection gives up on the old one.
             let _ = timeout(RESPONSE_TIMEOUT, replaced.cancelled()).await;
             return Err(sqlx::Error::PoolClosed);
         }

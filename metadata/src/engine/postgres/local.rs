@@ -42,7 +42,7 @@ struct Observations {
     /// Positions of the leader, oldest first.
     samples: VecDeque<(Instant, LogPosition)>,
     replica: Option<Arc<Replica>>,
-    /// Default modes by bucket name.
+    /// Each bucket's default read mode, by bucket name.
     defaults: HashMap<String, ReadMode>,
 }
 
@@ -120,7 +120,8 @@ impl LocalReads {
             {
                 return None;
             }
-            // A failover must not bring back a standby that was too stale before it.
+            // The leader is unavailable, so the check above has passed. Still refuse a standby that
+            // was already too stale when the leader was last seen.
             if let Some(leader_seen) = leader_seen
                 && leader_seen.duration_since(state.complete_until?) > MAX_STALENESS_WITH_LEADER
             {
@@ -140,7 +141,9 @@ impl LocalReads {
     fn record(&self, replica: &Replica, progress: Progress) -> ReplicaState {
         let observations = self.observations.lock();
         let at = progress.position;
-        // A sample from an earlier timeline may be from a leader that had been replaced already.
+        // Only samples of the server's own timeline count. One from an earlier timeline may come
+        // from a leader that had been replaced already, and so lack writes acknowledged before its
+        // time.
         let mut samples = observations.samples.iter().rev();
         let replayed =
             samples.find(|(_, sample)| sample.timeline == at.timeline && at.includes(*sample));
@@ -267,7 +270,8 @@ async fn default_modes(
     Ok(modes.collect())
 }
 
-/// Staleness bounds below this interval plus the round trip to the leader are often not met.
+/// How often the leader's and the local server's positions are read. A client's staleness bound
+/// below this interval plus the round trip to the leader is often not met.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_PER_DEFAULTS: u32 = 4;
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -284,6 +288,7 @@ const CATCH_UP_PAUSES_MS: [u64; 3] = [0, 2, 8];
 /// replication has broken would accept deleted access keys forever.
 const MAX_STALENESS_WITH_LEADER: Duration = Duration::from_secs(60);
 
-/// The age of the position to save, because the standby may never have received the newest one.
-/// Together with the time between two saves, this stays below [`MAX_STALENESS_WITH_LEADER`].
+/// How old the leader position is that a process saves for its next run. The newest position would
+/// not do, because the standby may never receive it if the leader fails. Together with the time
+/// between two saves, this stays below [`MAX_STALENESS_WITH_LEADER`].
 const SAVED_POSITION_AGE: Duration = Duration::from_secs(45);

@@ -55,8 +55,8 @@ struct State {
     idle: Vec<Open>,
     loans: Loans,
     orphans: Vec<Orphan>,
-    /// Number of checks since a connection was requested without any connection completing its
-    /// work.
+    /// For how many checks (one a second) connections have been requested without any of them
+    /// completing its work. `None` if none was requested since the last completion.
     unanswered_checks: Option<u32>,
     /// By how many connections the pool's size exceeds its share.
     excess: u32,
@@ -488,5 +488,6 @@ const MAX_IDLE_WHEN_SCARCE: Duration = Duration::from_secs(3);
 /// Connections are replaced at this age, because a backend's caches only grow.
 const MAX_AGE: Duration = Duration::from_secs(30 * 60);
 
-/// One check more than it takes to find a silent connection.
+/// After this many checks without progress, the pool counts as unresponsive. That is one check more
+/// than it takes to find and replace a silent connection.
 const UNRESPONSIVE_CHECKS: u32 = 6;

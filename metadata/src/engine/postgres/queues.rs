@@ -96,8 +96,9 @@ impl ClientQueue {
         self.backlog.lock().waiting > 0
     }
 
-    /// Whether a new request would get a slot soon enough. `in_sets` further requests wait in sets,
-    /// which have one place each.
+    /// Whether a new request would get a slot soon enough. `in_sets` is the number of further
+    /// requests that wait in *sets*: batches of lookups that each take only one place in this
+    /// queue.
     pub(super) fn admits(&self, in_sets: u32) -> bool {
         let mut backlog = self.backlog.lock();
         backlog.in_sets = in_sets;
@@ -117,8 +118,8 @@ impl Drop for QueuePlace {
 
 impl Backlog {
     fn new(slots: u32) -> Self {
-        // The first hold of each slot includes a handshake, and must not count as an overload by
-        // itself.
+        // Begin with one zero sample per slot. The first real hold of each slot includes the
+        // connection's handshake, and those alone must not look like an overload.
         let holds = vec![Duration::ZERO; slots as usize].into();
         Self {
             slots,

@@ -7,8 +7,9 @@
 //! Without that pause the first sets would take all connections together, and later reads would
 //! wait a whole round trip.
 //!
-//! A read's statement is sent after the read began, to a leader that was valid after that too. So
-//! no read joins a running statement, even for the same key.
+//! For consistency, a read's statement must be sent after the read began, to a server that was
+//! known to lead after that moment. So a read never joins a statement that is already running, even
+//! for the same key.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -34,10 +35,13 @@ const MAX_SINGLE_LOOKUPS: usize = 8;
 
 const MAX_MEMBERS: usize = 128;
 
-/// With [`MAX_SINGLE_LOOKUPS`], these fill the clients' share of the default pool.
+/// How many sets start during one round trip, which determines how long each accepts members.
+/// Together with [`MAX_SINGLE_LOOKUPS`], they use all connections that clients get in a pool of the
+/// default size.
 const SETS_PER_TRIP: u32 = 16;
 
-/// A longer statement has waited for something other than the network.
+/// Upper limit on the measured round trip. A longer statement has waited for something other than
+/// the network.
 const MAX_TRIP: Duration = Duration::from_millis(400);
 
 #[derive(Default)]
@@ -84,7 +88,7 @@ impl Shared {
             || !sets.open.lock().is_empty()
         {
             return Ok(Reader {
-                // The set has the hook and the deadlines.
+                // The set's own statement calls the test hook and applies the deadlines.
                 engine_context: EngineContext {
                     hook: None,
                     ..self.engine_context.clone()
@@ -164,7 +168,7 @@ impl Running {
         let loan = self.0.connection(&Requester::Clients).await;
         let members = self.0.read_sets.close(sql, &set);
         match self.send(loan, &members).await {
-            // The values of one member may be the cause.
+            // One member's values may have caused the error, so retry each member alone.
             Err(MetadataError::Database(_)) if members.len() > 1 => {
                 join_all(members.into_iter().map(|it| self.run_individually(it))).await;
             }
@@ -185,7 +189,8 @@ impl Running {
         members: &[Member],
     ) -> Result<Vec<Checkable>> {
         let (leader, mut connection) = loan?;
-        // Members have joined since the leader was chosen, perhaps after the end of its lease.
+        // Check the leader again. Members have joined since it was chosen, and it may have stopped
+        // being trusted as the leader before they did.
         let current = self
             .0
             .leader_state

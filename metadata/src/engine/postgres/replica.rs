@@ -75,8 +75,9 @@ impl Replica {
         })
     }
 
-    /// Returns the replica's separate cache of drive numbers. A standby may show a number that is
-    /// assigned to another drive after a failover, and no write may use such a number.
+    /// Returns the replica's own cache of drive numbers, the short ids by which rows refer to
+    /// drives. It is separate from the leader's. A standby may show a number that is assigned to
+    /// another drive after a failover, and no write may use such a number.
     pub(crate) fn drive_numbers(&self) -> &DriveNumbers {
         &self.engine_context.drives
     }
@@ -119,7 +120,8 @@ impl Replica {
         Ok(progress)
     }
 
-    /// Returns a token that covers everything that has been visible on the replica so far.
+    /// Returns a session token that covers everything that has been visible on the replica so far.
+    /// A client sends it with later reads, so that they never see an older state.
     pub(crate) async fn token(&self) -> SessionToken {
         let unknown = SessionToken {
             position: None,

@@ -25,7 +25,7 @@ use crate::error::{MetadataError, Result};
 use crate::sql::Tx;
 use crate::sql::set::{self, MemberFailure};
 
-/// Larger sets hardly reduce the cost per member.
+/// Maximum number of commands in a set. Larger sets hardly reduce the cost per member.
 const MAX_MEMBERS: usize = 64;
 
 /// Number of sets that run at once. A further set waits for a slot, unless it is full.
@@ -204,7 +204,8 @@ impl Shared {
             }
             for mut entry in members.extract_if(.., |it| it.dropout.is_some()) {
                 match entry.dropout.take() {
-                    // The quota has counted members that may still fail.
+                    // The quota check included other members, which may still fail. Retry this one
+                    // alone, after the others have finished.
                     Some(MemberFailure::Failed(MetadataError::OverQuota(_))) => {
                         afterwards.push(entry)
                     }
@@ -241,7 +242,8 @@ fn outcome_for_each(attempt: Attempt, members: usize) -> Option<Attempt> {
 pub(super) async fn apply(members: &mut [Entry], tx: &mut Tx<'_>) -> Result<()> {
     let mut result = Ok(());
     for (index, dropout) in set::run(tx, members, |it, tx| Box::pin(it.job.apply(tx))).await? {
-        // With unverified counts, the whole set runs again.
+        // A failure is not blamed on a member if buffered writes were only assumed to have changed
+        // the expected rows. The whole set then runs again without buffering.
         members[index].dropout = (!tx.has_unverified_counts()).then_some(dropout);
         result = Err(MetadataError::conflict("a write of the set failed"));
     }

@@ -29,9 +29,9 @@ const PROMPT_COMMIT: Duration = Duration::from_secs(1);
 /// reference that was added meanwhile, and would delete bytes that are in use.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
-/// Begins a client's command. A frozen gateway may hold as many key locks as this gateway has
-/// connections. A command that waits for a lock therefore gives up its connection every second, and
-/// starts again.
+/// Begins a client's command, with a lock timeout of one second. Another gateway that has frozen
+/// may hold many key locks, and commands that wait for them could occupy all of this gateway's
+/// connections. A waiting command therefore gives up its connection every second, and starts again.
 const BEGIN_FOR_CLIENT: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 1000";
 
@@ -59,8 +59,9 @@ impl Work<'_> {
 }
 
 impl Shared {
-    /// Returns whether writes are sent together with their COMMIT. In the leader's region, bound
-    /// statements are cheaper.
+    /// Returns whether writes are sent together with their COMMIT, which is the case outside the
+    /// leader's region. Inside it, round trips are short, and separate statements with bound
+    /// parameters are cheaper.
     pub(super) fn buffers_writes(&self) -> bool {
         let leader_region = self.leader_state.leader_region();
         leader_region.is_some_and(|it| it != self.engine_context.region)
@@ -100,8 +101,8 @@ impl Shared {
         ended.attempt
     }
 
-    /// Runs the transaction once. Returns `None` if it was rolled back with unverified counts, and
-    /// must run again without buffering.
+    /// Runs the transaction once. Returns `None` if it was rolled back while the row counts of
+    /// buffered writes were only assumed. It must then run again without buffering.
     async fn run_once(
         &self,
         leader: &Leader,

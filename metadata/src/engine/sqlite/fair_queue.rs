@@ -18,7 +18,7 @@ pub(super) const MAX_ARRIVALS: usize = 8 * MAX_PER_CALLER;
 
 pub(crate) struct FairQueue {
     arrivals: mpsc::Receiver<Box<Job>>,
-    /// None of the queues is empty.
+    /// Each caller's waiting commands. A caller without any has no entry.
     waiting: HashMap<Caller, VecDeque<Box<Job>>>,
     /// The keys of `waiting`, in the order in which they will be served.
     turns: VecDeque<Caller>,

@@ -144,8 +144,9 @@ impl Writer {
         }
     }
 
-    /// Returns the journal's manager, or `None` while a group waits for the database. A drive that
-    /// joined at that point would get neither an image with that group nor the group's record.
+    /// Returns the journal's manager, or `None` while a group is in the journal but not yet known
+    /// to be in the database. The journal's drives must not change then. A new drive would miss
+    /// that group: its record is already written, and the drive's copy of the database may lack it.
     fn manager(&mut self) -> Option<&mut JournalManager> {
         let journal = self.journal.as_mut().filter(|it| it.unsettled.is_none());
         journal.map(|it| &mut it.manager)

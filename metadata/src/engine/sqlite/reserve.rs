@@ -95,8 +95,8 @@ impl Reserve {
     }
 
     /// Allocates or releases the reserve, and returns the free space afterwards. The reserve is
-    /// released before writes start to fail for the log, or for the journal, whose drives may be on
-    /// the same disk.
+    /// released while some space is still free. Otherwise writes would first fail for the
+    /// write-ahead log, or for the metadata journal, whose drives may be on the same disk.
     fn allocate_or_release(&self) -> io::Result<u64> {
         if self.bytes == 0 {
             return Ok(u64::MAX);

@@ -111,7 +111,8 @@ impl Writer {
     /// the data they would see cannot be lost.
     async fn reopen_exclusively(&mut self) -> Result<()> {
         if let Some(journal) = &mut self.journal {
-            // Abort the image, whose read takes time in proportion to the size of the database.
+            // Abort any copy of the database that is being written for the journal. It holds a
+            // connection open for a time that grows with the size of the database.
             journal.manager.abort_image();
         }
         self.connection = None;

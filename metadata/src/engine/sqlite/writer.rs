@@ -12,7 +12,7 @@
 //! `OutcomeUnknown`.
 //!
 //! **On a full disk**, writes are refused until there is free space. Commands that delete continue
-//! while the reserve lasts.
+//! on disk space that was reserved for them (`reserve.rs`).
 //!
 //! **With a journal**, each group is written to the journal's drives before COMMIT, so no reader
 //! sees data that the drives lack. From then on the group counts as committed, and a failed COMMIT
@@ -55,7 +55,8 @@ const RESOLVE_TRIES: u32 = 5;
 /// The interval of the journal's maintenance.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the deliberately broken build delays COMMIT after it has acknowledged the commands.
+/// For fault injection (`Mutant::AckBeforeCommit`): how long COMMIT is delayed after the commands
+/// were acknowledged.
 const MUTANT_DELAY: Duration = Duration::from_millis(100);
 
 /// The state of the writer thread.
@@ -143,7 +144,8 @@ impl Writer {
         maintenance.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut commit_delay = CommitDelay::default();
         loop {
-            // After a stop, a group may still be replayed, so the cache stays suspended.
+            // While the writer is stopped, the settings cache stays suspended. Resuming may replay
+            // a group from the journal, which can change cached rows.
             match self.stopped {
                 None => self.files.settings.resume(),
                 Some(_) => self.files.settings.suspend(),
@@ -468,7 +470,8 @@ async fn apply_group(
     if let Err(error) = marked {
         return roll_back(tx, error).await;
     }
-    // The first startup reads back its own commits before it starts the journal.
+    // Fault injection: acknowledge before the commit. It applies only once the journal runs,
+    // because the first startup reads back its own commits before then.
     if journal.is_some() && mutant::active(Mutant::AckBeforeCommit) {
         group.iter_mut().for_each(|job| job.committed());
         tokio::time::sleep(MUTANT_DELAY).await;

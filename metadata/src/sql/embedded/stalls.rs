@@ -14,8 +14,8 @@ const QUICK: Duration = Duration::from_micros(500);
 const PER_ROW: Duration = Duration::from_micros(10);
 /// The tolerated mean stall. Each statement drains this much from the leaky bucket.
 const TOLERATED_US: u32 = 100;
-/// The level above which stalls count as frequent. It exceeds a scheduler time slice given to
-/// another thread.
+/// The bucket's level above which stalls count as frequent. It exceeds one time slice of the
+/// scheduler, so that a single preemption does not reach it.
 const LIMIT_US: u32 = 20_000;
 
 /// Number of times a lookup yields to other tasks before it moves to the blocking pool.
@@ -26,7 +26,8 @@ const YIELDS: usize = 8;
 pub(crate) struct Stalls {
     /// A leaky bucket of stalled time.
     level_us: AtomicU32,
-    /// A lookup that hangs is never recorded, so one of the runtime's threads is kept free of them.
+    /// Permits to run a lookup on a runtime thread. A lookup that hangs is never recorded as a
+    /// stall, so there is one permit fewer than threads (but at least one), to keep a thread free.
     threads: Semaphore,
 }
 

@@ -82,7 +82,7 @@ impl<'s> Member<'s> {
             statements,
             response,
         };
-        // A request that can't be sent drops its `response`.
+        // If the set has ended, the failed send drops `response`, and the wait below fails.
         let _ = self.requests.send((self.index, request(waiting)));
         let ended = |_| MetadataError::Unavailable("the shared transaction has ended".to_owned());
         results.await.map_err(ended)

@@ -43,8 +43,9 @@ impl SharedRead {
 /// Sends reads with the same text as one prepared statement. Those with the same values share their
 /// rows.
 ///
-/// PostgreSQL can't see the length of the arrays in this text, so it settles on a generic plan.
-/// After a table has grown severalfold, that takes some dozen executions.
+/// PostgreSQL can't see the length of the arrays in this statement, so it soon stops planning each
+/// execution and reuses one generic plan. After a table has grown severalfold, it plans some dozen
+/// executions again before it returns to a generic plan.
 pub(crate) async fn fetch_all(tx: &mut Tx<'_>, reads: &[&SharedRead]) -> Result<Vec<Checkable>> {
     let mut distinct = BTreeMap::<&[OwnedValue], Vec<usize>>::new();
     for (member, read) in reads.iter().enumerate() {

@@ -18,9 +18,12 @@ use crate::engine::servers::{
     ConnectFailure, DatabaseProbe, DatabaseServer, ServerProbe, ServerState, address_of,
 };
 
-/// Reads a server's role. Logical replication (recognised by having a database) and backups cannot
-/// be promoted, so neither counts as a standby. A server with `holdfast.monitored` must have a
-/// monitor, which needs some seconds to connect after a start.
+/// Reads a server's role and its connected standbys. Logical replication (recognised by having a
+/// database) and backups cannot be promoted, so neither counts as a standby.
+///
+/// The last column is the report of a *monitor*, a process beside the server that publishes the
+/// state of its machine in its `application_name`. A server with `holdfast.monitored` must have a
+/// monitor. It counts as down only 30 s after the server started, because it needs time to connect.
 const ROLE: &str = concat!(
     "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'), \
      ARRAY(SELECT CAST(r.application_name AS TEXT) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) \
@@ -127,7 +130,8 @@ async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<()
     Ok(())
 }
 
-/// A standby that refuses the query reads the leader's storage, and has no stream that could break.
+/// Whether a standby is receiving its leader's log. A standby that refuses the query counts as
+/// streaming: it shares the leader's storage, and has no stream that could break.
 async fn is_streaming(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
     match sqlx::query_scalar(IS_STREAMING).fetch_one(connection).await {
         Err(error) if refused::skip("a standby's connection to its leader", &error) => Ok(true),

@@ -1,5 +1,6 @@
-//! Checks that a server may refuse: one with its own kind of storage, such as Aurora, has no log
-//! positions, and a managed one may hide them. Each skipped check is logged once.
+//! Handles health checks that a PostgreSQL server refuses to run. A server with its own kind of
+//! storage, such as Aurora, has no log positions, and a managed one may hide them. Such a check is
+//! skipped, which is logged once.
 
 use std::collections::BTreeSet;
 

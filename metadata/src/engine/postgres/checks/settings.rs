@@ -51,9 +51,9 @@ impl ServerSettings {
         Some(self.0.7.as_str()).filter(|it| !it.is_empty())
     }
 
-    /// Whether `holdfast.single_site` names this very server, which an operator's takeover does to
-    /// let it commit without a standby. `cluster init` puts the server's name into
-    /// `holdfast.server`.
+    /// Whether an operator has let this server commit without a standby, after losing the other
+    /// regions (a *takeover*). A takeover puts the server's name into `holdfast.single_site`.
+    /// `cluster init` has put that name into `holdfast.server`, so the two are compared.
     pub(crate) fn has_taken_over(&self) -> bool {
         self.single_site() == Some(self.0.8.as_str())
     }

@@ -31,9 +31,10 @@ impl StandbyRule {
         &self.leader.region
     }
 
-    /// Returns whether the leader may commit without a standby, because a takeover has put its name
-    /// into the setting `holdfast.single_site`. The waiver does not apply to another server that
-    /// inherits the setting.
+    /// Returns whether the leader may commit without a standby. An operator allows that after
+    /// losing the other regions (a *takeover*), which puts the leader's name into the setting
+    /// `holdfast.single_site`. The waiver does not apply to another server that inherits the
+    /// setting.
     pub(crate) fn is_waived(&self, single_site: Option<&str>) -> bool {
         single_site == Some(self.leader.name.as_str())
     }

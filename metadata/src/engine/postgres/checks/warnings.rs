@@ -32,7 +32,8 @@ pub(crate) use backup_programs;
 
 /// Reads the replication state and the connection limits, using only views that every role may
 /// read. Logical replication (recognised by having a database) and backups cannot be promoted, so
-/// they do not count as standbys. After a takeover, asynchronous standbys are expected.
+/// they do not count as standbys. Asynchronous standbys are accepted if an operator has let the
+/// leader commit alone (`holdfast.single_site`).
 ///
 /// There is one row for each connection limit: the server's, and those of the role and the database
 /// if they have one.
@@ -68,12 +69,13 @@ type Facts = (i64, bool, bool, bool, String, i64, i64, i64, i64);
 /// The result of [`check`].
 pub(crate) struct SettingsReport {
     pub(crate) warnings: Vec<String>,
-    /// No standby is connected, or a commit has waited for one for seconds: a frozen standby stays
-    /// connected.
+    /// Whether commits wait for a standby in vain: none is connected, or a commit has waited for
+    /// seconds. The second test finds a frozen standby, which stays connected.
     pub(crate) lacks_standby: bool,
-    /// There are standbys, none is synchronous, and `failover` does not say what they are for.
+    /// Whether there are standbys, but none is synchronous and `[metadata] failover` is not set. A
+    /// failover could then lose commits without the operator having accepted that.
     pub(crate) is_asynchronous: bool,
-    /// Standbys are synchronous, or `failover` is set.
+    /// Whether that risk is ruled out, because standbys are synchronous or `failover` is set.
     pub(crate) is_failover_settled: bool,
     /// How many connections this process's pool may have.
     pub(crate) pool_share: u32,

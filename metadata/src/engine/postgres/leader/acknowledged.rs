@@ -1,9 +1,10 @@
 //! Detects that a new leader lacks writes that this process has acknowledged.
 //!
-//! The counters that the database writes to the drives (*marks*) reveal only a rollback of several
-//! seconds, but a promoted standby lacks the *last* commits. Each object write leaves a row with
-//! the id of its attempt (an `OpId`). A process therefore remembers its most recent attempts, and
-//! checks their rows before it uses a new leader.
+//! The database regularly writes counters (*marks*) to the drives, which reveal a rollback of
+//! several seconds. A promoted standby may lack only the last few commits, which the marks miss.
+//! But each object write leaves a row with the id of its attempt (an `OpId`). A process therefore
+//! remembers its most recent acknowledged attempts, and checks their rows before it uses a new
+//! leader.
 //!
 //! If a row is missing, the database enters the *reconcile* state, in which nothing is deleted
 //! until an operator confirms it.
@@ -27,11 +28,12 @@ use crate::sql::Connection;
 /// checking only the last is not enough.
 const REMEMBERED: usize = 1024;
 
-/// Far less than [`crate::command::OUTCOME_KEPT`], after which the rows are deleted.
+/// Older attempts are not checked. This is far less than [`crate::command::OUTCOME_KEPT`], after
+/// which their rows are deleted anyway.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 
-/// Counts the attempts in `$1` whose rows are missing, or were inserted to fence the attempt. A
-/// database without drives is new, and is not checked.
+/// Counts the attempts in `$1` that the database does not have as committed: their rows are
+/// missing, or mark them as aborted. A database without drives is new, and is not checked.
 const MISSING: &str = "SELECT COUNT(*) FROM unnest($1) AS op WHERE EXISTS (SELECT 1 FROM drives) \
      AND NOT EXISTS (SELECT 1 FROM blobs WHERE blob_id = op AND state IN ('live', 'dead')) \
      AND NOT EXISTS (SELECT 1 FROM outcomes WHERE op_id = op AND state = 'done')";
@@ -49,15 +51,16 @@ impl Acknowledged {
         ops.push_back((op, Instant::now()));
     }
 
-    /// Forgets all attempts. Used when a leader does not continue the previous leader's history.
-    /// The drives' marks check such a database.
+    /// Forgets all attempts. Used when the new leader is not a promoted standby of the previous
+    /// one. The marks on the drives reveal whether such a database is outdated.
     pub(super) fn forget(&self) {
         self.0.lock().clear();
     }
 
     /// Puts the database into the reconcile state if it lacks any of the writes. Without a
-    /// `failover` setting, the standby was asynchronous, and may have fallen behind before that was
-    /// recorded.
+    /// `failover` setting, it also makes all gateways refuse S3 requests. The promoted standby was
+    /// then asynchronous, and may have fallen behind before it received the row by which
+    /// `asynchronous.rs` detects that.
     pub(crate) async fn check(
         &self,
         connection: &mut PgConnection,

@@ -1,12 +1,13 @@
 //! Keeps a promoted asynchronous standby from serving before an operator has accepted the loss.
 //!
-//! PostgreSQL's *timeline* rises each time a standby is promoted. The *hold* refuses all S3
-//! requests.
+//! Such a standby may lack acknowledged writes, so all S3 requests are refused after its promotion.
+//! That state is called the *hold* ([`crate::recovery::restore_points::Hold::Promoted`]).
 //!
-//! While the leader has only asynchronous standbys and `[metadata] failover` is unset, a row names
-//! its timeline. The row reaches the standbys with the log. So a leader on a later timeline that
-//! has the row was one of them, and every process can see that, also after a restart. The row then
-//! causes [`crate::recovery::restore_points::Hold::Promoted`].
+//! The promotion is detected through PostgreSQL's *timeline*, a number that rises each time a
+//! standby is promoted. While the leader has only asynchronous standbys and `[metadata] failover`
+//! is unset, a row of `meta` names the leader's timeline. The row is replicated to the standbys. A
+//! leader that has this row but is on a later timeline must therefore have been one of them. Every
+//! process can see that, even after a restart.
 
 use sqlx::PgConnection;
 
@@ -26,7 +27,8 @@ const INSERT: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) ON CONFLICT
 const DELETE: &str = "DELETE FROM meta WHERE name = $1 AND value = $2 \
      AND set_config('synchronous_commit', 'local', true) IS NOT NULL";
 
-/// Refuses to create a store that a failover could roll back. An existing one must keep running.
+/// Refuses to create a new store in a database with only asynchronous standbys, where a failover
+/// could lose commits. An existing store is not refused, because it must keep running.
 pub(crate) async fn refuse_new_store(
     connection: &mut PgConnection,
     failover: Option<Failover>,
@@ -115,7 +117,7 @@ pub(crate) async fn check(
     Ok(true)
 }
 
-/// Refuses S3 requests until the reconcile state ends.
+/// Starts the hold. It lasts until an operator confirms the database with `reconcile --confirm`.
 pub(crate) async fn hold(tx: &mut Tx<'_>) -> Result<()> {
     marks::commands::set(tx, ASYNCHRONOUS_ROW, PROMOTED).await
 }

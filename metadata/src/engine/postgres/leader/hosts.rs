@@ -146,7 +146,8 @@ impl Hosts {
         self.failover == Some(Failover::Standbys)
     }
 
-    /// Records that requests may use this leader: from now on no earlier timeline is followed.
+    /// Records that requests may use this leader. From now on, a leader on an earlier timeline is
+    /// refused, because it would lack acknowledged writes.
     pub(super) fn record_use(&self, identity: LeaderIdentity) {
         let mut timelines = self.timelines.lock();
         let used = timelines.entry(identity.system).or_default();
@@ -222,7 +223,8 @@ impl Hosts {
     ) -> Option<String> {
         match self.standby_rule(leader) {
             Some(rule) if rule.is_waived(settings.single_site()) => settings.trouble(false),
-            // The other region has left the configuration, and no new standby has joined yet.
+            // An operator has let this server commit alone after losing the other region. That
+            // region has since left the configuration, and no new standby has joined yet.
             None if settings.has_taken_over() => settings.trouble(false),
             rule => settings
                 .trouble(self.needs_standby())
@@ -366,7 +368,8 @@ impl Hosts {
             Some(other) if other.identity.timeline == leader.identity.timeline => {
                 Err(NoLeader::TwoLeaders)
             }
-            // Another process may read from the former leader until its next check.
+            // A former leader still claims to lead, and another process may read from it until that
+            // process's next check. Wait for that check before writing to the new leader.
             Some(_) => {
                 sleep(2 * POLL_INTERVAL).await;
                 Ok(leader)
@@ -468,8 +471,8 @@ fn with_settings(options: PgConnectOptions, deadline_ms: &str) -> PgConnectOptio
             ("enable_seqscan", "off"),
             ("enable_hashjoin", "off"),
             ("enable_mergejoin", "off"),
-            // With sequential scans off, plans look expensive enough to be compiled: 0.1-0.6 s
-            // for a query that reads a page of an index.
+            // With sequential scans off, plans look expensive enough for JIT compilation. That
+            // would add 0.1-0.6 s to a query that reads one page of an index.
             ("jit", "off"),
             // Single statements have no BEGIN that sets the isolation level.
             ("default_transaction_isolation", "read committed"),

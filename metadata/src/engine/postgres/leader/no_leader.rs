@@ -19,7 +19,8 @@ pub(crate) enum NoLeader {
     /// The address leads to a connection pooler, and must be corrected.
     #[error("{}", pooler::UNSUPPORTED)]
     Pooler,
-    /// Allow the functions, or correct `failover`.
+    /// The server refuses the functions that report its timeline. The operator must allow them, or
+    /// correct `failover`.
     #[error(
         "PostgreSQL does not report its timeline ({0}), so Holdfast can't follow a failover to a standby safely. \
          If the service fails over on shared storage, as Aurora does, name one host and set [metadata] \
@@ -87,7 +88,7 @@ impl From<sqlx::Error> for NoLeader {
 impl From<NoLeader> for OpenError {
     fn from(error: NoLeader) -> Self {
         match error {
-            // Other processes soon shrink their pools.
+            // Report this as temporary, because other processes soon shrink their connection pools.
             NoLeader::Failed(error)
                 if ConnectFailure::of(&error) == Some(ConnectFailure::TooManyConnections) =>
             {

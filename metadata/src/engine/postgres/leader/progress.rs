@@ -62,7 +62,8 @@ impl Progress {
 
     /// Returns a token that covers everything that was visible on a standby when it was queried.
     pub(crate) fn standby_token(self) -> SessionToken {
-        // A commit is visible just before the replay position moves past it.
+        // A replayed commit becomes visible just before the replay position moves past it. During a
+        // replay, add one so that the token also covers that commit.
         let lsn = self.position.lsn + u64::from(self.is_replaying);
         SessionToken {
             position: Some(LogPosition {

@@ -30,13 +30,14 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// A lease with less time left has missed two renewals.
 pub(super) const OVERDUE: Duration = TERM.saturating_sub(Duration::from_secs(3));
 
-/// A backend that waits for a standby outlives its connection. These locks let a process leave two
-/// behind at most.
+/// Takes one of this process's two advisory locks for lease connections. A backend that waits for a
+/// standby outlives its connection and keeps its lock. So however often the process reconnects, it
+/// leaves at most two such backends behind.
 const TAKE_SLOT: &str =
     "SELECT CASE WHEN pg_try_advisory_lock($1) THEN true ELSE pg_try_advisory_lock($1 # 1) END";
 
-/// Renews the lease on the server that has `marker`, until the future is dropped. `slot` is a lock
-/// number unique to this process.
+/// Renews the lease until the future is dropped. `marker` is the advisory lock that identifies the
+/// leader's current run (see `watch.rs`), and `slot` is a lock number unique to this process.
 pub(crate) async fn keep(
     leader_state: Arc<LeaderState>,
     options: PgConnectOptions,

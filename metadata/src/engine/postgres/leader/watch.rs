@@ -68,6 +68,7 @@ pub(crate) struct Watch {
     pub(crate) acknowledged: Arc<Acknowledged>,
     pub(crate) lock_requests: mpsc::Receiver<LockRequest>,
     pub(crate) closed: CancellationToken,
+    /// This process's hold on the lock of [`crate::engine::sole_server`], once it has taken it.
     pub(crate) claim: Option<Claim>,
 }
 
@@ -381,7 +382,8 @@ async fn read_settings_afresh(options: &PgConnectOptions) -> Result<ServerSettin
 /// A running or finished barrier.
 struct Barrier {
     task: BoxFuture<'static, bool>,
-    /// The count of doubtful commits when the barrier began. The barrier does not cover later ones.
+    /// The number of doubtful commits (those that may not have reached any standby) when the
+    /// barrier began. The barrier does not cover later ones.
     doubtful_commits: u64,
     state: BarrierState,
 }

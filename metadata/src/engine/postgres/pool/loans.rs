@@ -48,7 +48,8 @@ struct Loan {
     pid: i32,
     silent: Arc<Silence>,
     checks: u32,
-    /// The result of the last check, and how many consecutive checks found the same.
+    /// Since when the backend had waited for its client at the last check. `sightings` counts the
+    /// consecutive checks that found the same time.
     waiting_since_us: Option<i64>,
     sightings: u32,
 }
@@ -128,7 +129,8 @@ impl Loans {
             let was_woken = loan.silent.was_woken.swap(false, Ordering::Relaxed);
             loan.sightings = match (is_unchanged, was_woken) {
                 (false, _) => 1,
-                // Not a reset, because a timer in the borrower's task may have woken it.
+                // The borrower was woken, so bytes may be arriving. Only lower the count instead of
+                // resetting it, because a timer in the borrower's task may have caused the wake-up.
                 (true, true) => loan.sightings.saturating_sub(1).max(1),
                 (true, false) => loan.sightings + 1,
             };
@@ -195,8 +197,9 @@ const ACTIVITY: &str = "SELECT pid, CASE WHEN wait_event IN ('ClientRead', 'Clie
      THEN CAST(EXTRACT(EPOCH FROM state_change) * 1000000 AS BIGINT) END \
      FROM pg_stat_activity WHERE pid = ANY($1)";
 
-/// Spares backends that may still receive a COMMIT. Terminating one while it waits for a standby
-/// would expose a commit that no standby has.
+/// Terminates orphaned backends. If standbys are synchronous, it spares those to which a COMMIT was
+/// sent. Terminating one while it waits for a standby would make a commit visible that no standby
+/// has.
 const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
      JOIN unnest($1, $2, $3) AS orphans (pid, started_us, has_sent_commit) USING (pid) \
      WHERE CAST(EXTRACT(EPOCH FROM backend_start) * 1000000 AS BIGINT) = started_us \
