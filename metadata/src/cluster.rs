@@ -64,8 +64,8 @@ pub struct ClusterProcess {
     /// The process's region. `None` means the first region, or a release that supports only one.
     #[serde(default)]
     pub region: Option<Region>,
-    /// The storage nodes that the process can reach. Their data is not lost, whatever other
-    /// processes observe.
+    /// The storage nodes that the process can reach. As long as one process reaches a node, the
+    /// node's drives do not count as lost.
     #[serde(default)]
     pub reaches: Vec<String>,
     /// The master keys that the process has now and will have after a restart, newest first. `None`
@@ -106,15 +106,16 @@ pub struct ServiceReport {
     pub reads: Option<RequestFailure>,
     /// Set while writes keep failing.
     pub writes: Option<RequestFailure>,
-    /// Set while probes of its region's shared address keep failing.
+    /// Set while the process's probes of the address that clients use for its region (such as a
+    /// load balancer) keep failing.
     pub address: Option<RequestFailure>,
     /// Whether those probes succeed.
     pub reaches_address: bool,
     /// Whether the process fails its load balancer's health check, so that clients use other
     /// gateways.
     pub has_left_balancer: bool,
-    /// Number of restarts after a crash in the hour up to this start. Reset to 0 once the process
-    /// has run for a while.
+    /// Number of restarts after a crash in the hour before this process started. Reset to 0 once
+    /// the process has run for a while.
     pub unclean_restarts: u64,
     /// Whether the process lacks a master key that is in use. Only heartbeats report this.
     pub lacks_master_key: bool,
@@ -150,8 +151,9 @@ pub struct HttpsReport {
     pub begins_ms: u64,
     /// When it expires.
     pub ends_ms: u64,
-    /// The time and fingerprint of the latest `admin https set` that has reached the process. The
-    /// greatest value wins.
+    /// The time and fingerprint of the latest certificate from `admin https set` that has reached
+    /// the process. Processes compare these pairs, and the greatest identifies the certificate that
+    /// all should serve.
     pub replacement: Option<(u64, String)>,
     /// Why the process can't fetch a newer replacement certificate.
     pub failure: Option<String>,
@@ -260,8 +262,9 @@ pub struct ProcessHeartbeat {
 }
 
 impl ProcessHeartbeat {
-    /// Whether the process may still be serving requests. A crashed process's row stays for a day,
-    /// but a paused process may resume.
+    /// Whether the process may still be serving requests. Being listed does not prove that, because
+    /// a crashed process's row stays for a day. A process that has missed only a few heartbeats
+    /// still counts, because it may be paused and resume.
     pub const fn may_serve(&self) -> bool {
         self.seen_ms_ago < HEARTBEAT_TIMEOUT_MS
     }
@@ -272,8 +275,8 @@ impl ProcessHeartbeat {
 pub struct ReadsReport {
     /// The uids of the versions that long-running reads are using.
     pub versions: Vec<Uuid>,
-    /// All other current and future reads need no version that was removed before this time, by the
-    /// database's clock.
+    /// Apart from `versions`, no running or future read of this gateway needs a version that was
+    /// removed before this time. The time is by the database's clock.
     pub others_since_ms: u64,
     /// The grace period that the gateway applies to data deleted by its own requests.
     pub grace_ms: u64,

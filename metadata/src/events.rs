@@ -1,10 +1,11 @@
 //! Change notifications: webhooks, the notification rules of buckets, and the positions of the
 //! change log's consumers.
 //!
-//! A bucket's rules are stored in a numbered row, and each row of the change log carries the number
-//! that was current when it was committed. The number is read under the lock that the change holds
-//! on its bucket, and changed only under the exclusive lock. The rules that apply to a change are
-//! therefore exact, regardless of when and by which process the log is read.
+//! Each set of a bucket's rules is stored in a row with a number of its own. Each row of the change
+//! log carries the number of the rules that were in force when the change was committed. A write
+//! reads that number under the bucket's shared lock, and the rules change only under the exclusive
+//! lock. A change is therefore always matched against the right rules, however late the log is
+//! read.
 
 pub(crate) mod change_log;
 pub(crate) mod commands;
@@ -117,7 +118,7 @@ pub struct ChangeConsumer {
 /// An event that its webhook refused for so long that it was set aside.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// The webhook's consumer name.
+    /// The webhook, named as by [`webhook_consumer`].
     pub webhook: String,
     /// The position of the event's change in the log.
     pub cursor: ChangeCursor,

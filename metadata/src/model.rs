@@ -89,7 +89,8 @@ pub struct Bucket {
     pub replication: BucketReplication,
     /// The account that owns it.
     pub owner: AccountId,
-    /// Whether the bucket has history, an import or links, or is a fork.
+    /// Whether the bucket has snapshots, is being imported, replicates to other buckets, or is a
+    /// fork (a writable clone).
     pub mode: crate::buckets::mode::BucketMode,
     /// The remaining quota of its account. Set only inside the commands that write to the bucket.
     pub account_room: RemainingQuota,
@@ -101,9 +102,9 @@ impl Bucket {
         self.regions.is_empty() || self.regions.contains(region)
     }
 
-    /// Returns whether an object in this bucket may share bytes with one in `other`. A confined
-    /// bucket cannot share, because the other bucket may get a new region and take the shared bytes
-    /// there.
+    /// Returns whether an object in this bucket may share bytes with one in `other`. A bucket that
+    /// is confined to certain regions shares bytes only within itself. Another bucket could later
+    /// be replicated to some other region, and would take the shared bytes there.
     pub fn shares_with(&self, other: &Self) -> bool {
         self.id == other.id || self.regions.is_empty() && other.regions.is_empty()
     }
@@ -138,7 +139,7 @@ pub struct AccessKey {
 }
 
 impl AccessKey {
-    /// An enabled root key of the first account, without policy or expiry.
+    /// An enabled root key of the built-in first account, without policy or expiry.
     pub fn root(
         access_key: impl Into<String>,
         secret_key: impl Into<String>,
@@ -169,8 +170,8 @@ impl AccessKey {
         })
     }
 
-    /// Whether it belongs to the first account itself and never expires. It may still be disabled
-    /// or have a policy.
+    /// Whether it is a root key of the built-in first account, and never expires. It may still be
+    /// disabled or have a policy.
     pub fn has_root_owner(&self) -> bool {
         self.account == AccountId::FIRST && self.user.is_none() && self.expires_ms.is_none()
     }
@@ -322,8 +323,8 @@ pub struct LookupResult {
     /// version.
     pub first: Option<LocatedSlice>,
     /// Whether all destination regions have the version. `None` if there are no destinations, or if
-    /// the read does not query this: a read from the middle, or a read of bytes without
-    /// [`Detail::WithRegions`].
+    /// the lookup skipped this. It is skipped for a read from the middle of the object, and for a
+    /// read of bytes without [`Detail::WithRegions`].
     pub replication: Option<Replication>,
     /// With [`Detail::WithRegions`], the regions that have all the version's bytes, in name order.
     /// Empty if the version has no bytes, or if it has more than 100 parts and a byte other than

@@ -1,8 +1,8 @@
 //! Lifecycle rules, and their evaluation for one version at one time.
 //!
 //! Everything here is a pure function of the rules, a version and a time. The same code therefore
-//! computes a version's due time, decides when it is examined, and produces the expiry date that
-//! clients see.
+//! serves three purposes. It computes a version's *due time* (when the lifecycle worker next
+//! examines it), decides what to do at that time, and produces the expiry date that clients see.
 //!
 //! Rules act at midnight. As at AWS, the days are added to the version's time and the sum is
 //! rounded up to the next midnight UTC. The length of a day is a parameter, so that a test need not
@@ -310,8 +310,8 @@ impl LifecycleRules {
                 Some(_) if !is_noncurrent || newer >= rule.keep_newer() => {
                     return Verdict::Now(rule);
                 }
-                // The write that brings the number of newer versions to the limit sets a new due
-                // time.
+                // The rule does not apply, or the key has too few newer versions. In the second
+                // case, the write that adds the last missing version sets a new due time.
                 Some(_) | None => {}
             }
         }

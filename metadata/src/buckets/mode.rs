@@ -1,4 +1,9 @@
-//! A bucket's base, history and routes, and the features that can be combined with them.
+//! A bucket's *mode*: the special features that it uses, and which other features they rule out.
+//!
+//! A bucket may have a *base*, from which it reads the objects that it has no rows for. The base is
+//! another bucket's snapshot (the bucket is then a *fork*), or the source of a running import. A
+//! bucket has *history* if it keeps old states for snapshots, and *routes* if it replicates to
+//! other buckets.
 //!
 //! The mode is stored in `buckets.history_flags`, and changes under the bucket's exclusive lock.
 
@@ -56,7 +61,7 @@ impl BucketMode {
         matches!(self.base, BaseMode::Import)
     }
 
-    /// Whether writes record an undo log.
+    /// Whether writes save the key's previous state, for snapshots.
     pub const fn has_history(self) -> bool {
         !matches!(self.history, HistoryMode::Off)
     }
@@ -128,7 +133,8 @@ impl Bucket {
                 Err(self.not_importable(reason))
             }
             (C::Versioning, B::Fork | B::DeletingFork) => fork("versioning"),
-            // Rules would miss the inherited objects, and expire each one as soon as a request copies it in.
+            // Lifecycle rules would miss the objects that a fork reads from its base. They would
+            // then expire such an object as soon as a request gives it a row in the fork.
             (C::Lifecycle, B::Fork | B::DeletingFork) => fork("lifecycle rules"),
             (C::Confinement, B::Fork | B::DeletingFork) => fork("its data confined to regions"),
             (C::History, B::DeletingFork) => Err(MetadataError::NoSuchBucket),

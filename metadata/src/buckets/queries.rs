@@ -90,8 +90,8 @@ pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket
     row.as_ref().map(read).transpose()
 }
 
-/// Returns the buckets that have replication rules or accept writes without some region, in
-/// name order.
+/// Returns the buckets that have replication settings of their own, such as rules or a region that
+/// their writes don't wait for, in name order.
 #[query]
 pub async fn buckets_with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>> {
     let sql = concat!(

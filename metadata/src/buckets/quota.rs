@@ -86,8 +86,9 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
     if tx.member().is_some() {
         return check_room(tx, bucket, reservations.needed(&reservation).0).await;
     }
-    // An earlier transaction may still roll back, so a write that is blocked only by reservations
-    // waits for their release.
+    // Reservations are the uncommitted writes of this process's other transactions, and those may
+    // still roll back. So a write that would fit without them is not refused. It waits until one is
+    // released, and checks again.
     loop {
         let (needed, released) = reservations.needed(&reservation);
         match check_room(tx, bucket, needed).await {
@@ -107,7 +108,8 @@ pub(crate) fn is_unlimited(bucket: &Bucket) -> bool {
     bucket.quota.is_none() && bucket.account_room == RemainingQuota::default()
 }
 
-/// No quota applies to the audit log's bucket: filling the account or lowering a quota must not stop the log.
+/// Fails if `needed` exceeds the bucket's or the account's quota. The audit log's bucket is exempt,
+/// because filling the account or lowering a quota must not stop the log.
 async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
     match check_quotas(tx, bucket, needed).await {
         Err(over @ MetadataError::OverQuota(_)) => {
@@ -125,8 +127,9 @@ async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Resul
             return Err(MetadataError::OverQuota(over));
         }
     }
-    // A set that has ended since the account's remaining quota was read is neither reflected in
-    // that value nor reserved.
+    // `account_room` is the account's remaining quota when the bucket's row was read. A transaction
+    // that has committed since is missing from that value, and has released its reservation. So add
+    // what was released meanwhile. If the write then doesn't fit, read the totals again.
     let released = tx.reservations.as_ref().map(|it| it.released_meanwhile());
     if bucket
         .account_room

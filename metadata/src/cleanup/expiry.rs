@@ -135,8 +135,8 @@ pub async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
         )
         .await?;
     let blobs = blobs::expire(tx, before, limit).await?;
-    // Delete the usage totals of deleted buckets, whose ids are never reused. `part_bytes` need not
-    // be 0, because deleting a bucket does not subtract the parts of its uploads.
+    // Delete the usage totals of deleted buckets, whose ids are never reused. `part_bytes` is
+    // ignored, because it may not end at 0 if the bucket was deleted with open uploads.
     let totals = tx
         .execute(
             "DELETE FROM usage WHERE bucket_id IN (SELECT usage.bucket_id FROM usage \

@@ -6,10 +6,14 @@
 //! the wall clock disagrees with a monotonic (steady) clock. The trusted time then stops, and so do
 //! all time-based deletions.
 //!
-//! The monotonic clock restarts with the machine. The last trusted time is therefore recorded, and
-//! at startup a clock that is at most a day ahead of it is trusted. Any other clock is trusted once
-//! the system reports it as synchronised, so a week of downtime does not count as a jump. If a
-//! synchronised clock jumps, an operator must confirm it, even after a restart.
+//! The monotonic clock restarts with the machine, so it can't check the wall clock across a
+//! restart. The last trusted time is therefore stored in the metadata. At startup, a clock that is
+//! at most a day ahead of that time is trusted. Any other clock is trusted once the operating
+//! system reports it as synchronised, so a week of downtime does not count as a jump. If a
+//! synchronised clock jumps, an operator must confirm the new time, even after a restart.
+//!
+//! In this file, `shown_ms` is the time that the wall clock shows, and `steady_ms` is the monotonic
+//! clock's.
 
 mod methods;
 
@@ -25,8 +29,9 @@ use serde::{Deserialize, Serialize};
 /// covers a time server's first correction, and is far below the shortest deletion delay (an hour).
 const TOLERANCE_MS: u64 = 5 * 60 * 1000;
 
-/// How far ahead of the recorded time the clock may be at startup and still be trusted. It is also
-/// the interval at which a running clock's small corrections are accepted.
+/// How far ahead of the recorded time the clock may be at startup and still be trusted. While the
+/// process runs, the reference reading (`anchor`) is renewed at this interval, so that small
+/// corrections of the clock don't add up to a jump.
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// Maximum lag of the recorded time behind the trusted time.
@@ -99,11 +104,12 @@ struct ClockReading {
 struct State {
     /// The last reading at which the clock was trusted.
     anchor: ClockReading,
-    /// Additional time that may have passed since `anchor` without the monotonic clock counting it.
+    /// Time that may have passed since `anchor` although the monotonic clock did not count it. This
+    /// allows for the downtime before a restart.
     uncounted_ms: u64,
     /// The unconfirmed time to which an earlier process saw the clock jump forward.
     jumped_to: Option<ClockReading>,
-    /// Why the clock is not trusted, and when deletions stopped.
+    /// Why the clock is not trusted, and the time at which the trusted time stopped.
     doubt: Option<(ClockDoubt, u64)>,
     /// Whether the system has reported the clock as synchronised since this process started.
     was_synchronised: bool,
@@ -306,7 +312,8 @@ impl State {
         }
         let doubt = match self.was_synchronised {
             true => ClockDoubt::Jumped,
-            // This may be a time server's first correction.
+            // The clock was never reported as synchronised, so the jump may be a time server's
+            // first correction.
             false => ClockDoubt::Unsynchronised,
         };
         let (_, stopped_ms) = *self.doubt.get_or_insert((doubt, expected_ms));

@@ -71,7 +71,8 @@ pub async fn report_reads(tx: &mut Tx<'_>, gateway: Uuid, report: ReadsReport) -
 
 /// Checks that PostgreSQL commits a write of this registered process. No value changes.
 ///
-/// Takes the table lock that every object write needs, and commits a row that is not journalled.
+/// It takes the table lock that every object write needs, and rewrites the process's own row. That
+/// table is left out of the metadata's backup journal, so probes add nothing to the journal.
 ///
 /// # Errors
 /// The error that a write would get.

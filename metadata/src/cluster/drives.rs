@@ -94,7 +94,7 @@ pub struct WorkerSettings {
 pub struct WorkerSettingsChange {
     /// The workers' name.
     pub name: String,
-    /// The new pace, or 0 for the default.
+    /// The new share of the time that the workers may work, in percent, or 0 for the default.
     pub pace_percent: Option<u8>,
     /// Whether to pause or to resume.
     pub paused: Option<bool>,

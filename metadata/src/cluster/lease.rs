@@ -86,7 +86,8 @@ pub struct Fence(Arc<State>);
 struct State {
     name: String,
     held: Mutex<Option<Held>>,
-    /// The claimed task, if the lease belongs to another process.
+    /// Set if another process holds the lease, and has handed this process a batch of its work. The
+    /// number identifies that batch (a *task*, see `repair/move_tasks.rs`).
     task: Option<u64>,
 }
 
@@ -106,8 +107,8 @@ impl Fence {
         }))
     }
 
-    /// Creates a fence for a task that was posted under another process's lease. It is never
-    /// [good](Self::is_good).
+    /// Creates a fence for a task that was posted under another process's lease. [`Self::is_good`]
+    /// is always false for it, because this process can't tell when that lease expires.
     pub(crate) fn of_task(name: String, generation: u64, task: u64) -> Self {
         let held = Held {
             generation,

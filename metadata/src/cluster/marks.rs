@@ -1,11 +1,13 @@
-//! The database's side of the marks: its epoch and its record of each drive.
+//! The database's records for detecting that it, or a drive, was restored to an earlier state.
 //!
-//! A mark is an epoch and a counter that both a drive and the database record, to detect that
-//! either was restored or rolled back. See `docs/internals/adr/0014-marks.md`.
+//! The database regularly *issues* a higher counter for each drive, and the drive stores it
+//! together with the database's epoch. That pair is the drive's *mark*. If the two sides disagree
+//! later, one of them was rolled back. See `docs/internals/adr/0014-marks.md`.
 //!
-//! The *epoch* rises with each restore or rollback. The *claim* says whether the drives belong to
-//! this database, and a restored database must obtain it again. A drive is *behind* if its counter
-//! is older than the one that it has acknowledged.
+//! The *epoch* rises with each restore or rollback of the database. The *claim* says whether the
+//! drives belong to this database. A restored database must obtain the claim again, because the
+//! original may still be using the drives. A drive is *behind* if its counter is lower than one
+//! that it is known to have stored, which means that the drive was rolled back.
 
 pub(crate) mod commands;
 mod methods;
@@ -44,7 +46,7 @@ pub struct MarkRecords {
     pub claim: Claim,
     /// See [`crate::Metadata::reconcile_pending`].
     pub reconcile_pending_since_ms: Option<u64>,
-    /// Why S3 requests are refused.
+    /// Why S3 requests are refused, if they are.
     pub hold: Option<Hold>,
     /// The drives that were ever marked.
     pub drives: BTreeMap<DriveId, MarkRecord>,
@@ -61,8 +63,8 @@ pub struct MarkRecord {
     pub acknowledged: u64,
     /// When the last counter was issued.
     pub issued_ms: u64,
-    /// When the drive was found to be behind. Cleared once it has been compared with the placements
-    /// or was removed.
+    /// When the drive was found to be behind. Cleared once its files have been compared with the
+    /// metadata, or the drive was removed.
     pub behind_since_ms: Option<u64>,
 }
 

@@ -44,7 +44,8 @@ impl Membership {
     }
 }
 
-/// Rows have the columns of [`drives::queries::record`], and then their kind.
+/// The statement. Each row has the columns of [`drives::queries::record`], followed by its kind:
+/// `drive`, `node`, `process` or `digest`.
 macro_rules! members {
     ($digest:literal) => {
         concat!(

@@ -11,8 +11,8 @@ use crate::handle::{Metadata, run_command};
 
 /// Storage nodes and processes.
 impl Metadata {
-    /// Locks older releases out, unless one of their gateways or workers may still run. Returns
-    /// [`Self::is_upgraded`].
+    /// Prevents older releases from opening the store from now on, unless one of their gateways or
+    /// workers may still run. Returns [`Self::is_upgraded`].
     #[boxed]
     pub async fn finish_upgrade(&self) -> Result<bool> {
         Ok(self.is_upgraded().await? || run_command!(self, finish_upgrade())?)

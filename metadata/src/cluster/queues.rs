@@ -1,8 +1,8 @@
 //! Polls for pending background work, with one statement for all workers of a process.
 //!
-//! A condition may hold although its worker finds nothing to do. It must hold whenever the worker
-//! would find work, or that work starts up to a minute late. Large tables are read with `MIN` over
-//! an index.
+//! Each kind of work has one or more SQL conditions that wake its worker. A false positive is
+//! harmless. A condition must be true whenever the worker would find work, or that work starts up
+//! to a minute late. Large tables are read with `MIN` over an index.
 //!
 //! A queue's *floor* is a position below which it has no live rows, so that PostgreSQL need not
 //! scan its deleted rows.
@@ -29,9 +29,11 @@ use crate::sql::{Dialect, Row, Tx, values};
 pub enum Queue {
     /// The change log.
     Changes,
-    /// Additional regions, or the pending copies and backfills that removed regions left behind.
+    /// Copies between regions. Pending whenever the store has several regions, or a removed region
+    /// has left rows behind.
     Copies,
-    /// A request for a recovery drill.
+    /// A request for a recovery drill: a test that the metadata can be rebuilt from its backup
+    /// journal.
     Drills,
     /// Overwritten versions, kept for another region, that are due for a review.
     Fallbacks,
@@ -43,19 +45,20 @@ pub enum Queue {
     Imports,
     /// Drives that are draining or were just removed.
     LeavingDrives,
-    /// Versions and uploads that are due, and rules that are new.
+    /// Versions and uploads that are due for a lifecycle check, and new rules that have not been
+    /// applied to existing objects yet.
     Lifecycle,
-    /// Routes of links, and regions that are down.
+    /// Replication to other buckets, and regions that are declared down.
     Links,
     /// Tasks for other worker processes.
     MoveTasks,
     /// Placements that are not indexed yet.
     PlacementIndex,
-    /// Running jobs and layout checks.
+    /// Running re-encode jobs, and queued checks of single blobs' layouts.
     Reencodes,
     /// Fragments to repair (debts) or to delete (strays).
     Repairs,
-    /// Samples that are due.
+    /// Writes that are due to be read back as a check.
     Samples,
     /// Uploads to abort, release or delete.
     Uploads,
@@ -96,8 +99,10 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Reencodes, "EXISTS (SELECT 1 FROM reencode_jobs WHERE state = 'running')"),
     (Queue::Reencodes, "(SELECT MIN(due_ms) FROM layout_checks WHERE region = own_region) IS NOT NULL"),
     (Queue::Repairs, "(SELECT blob_id FROM debts ORDER BY blob_id LIMIT 1) IS NOT NULL"),
-    // Each copy to a region leaves deleted stray rows in no particular order. While an old snapshot
-    // retains them, this check is skipped, and live strays wait for up to a minute.
+    // Each copy to a region inserts and deletes rows of `strays` in no particular order, so no
+    // floor can skip the deleted ones. While an old PostgreSQL snapshot retains them
+    // (`garbage_floor` is then above 0), this check is skipped. Strays then wait for up to a
+    // minute.
     (Queue::Repairs, "CASE WHEN garbage_floor = 0 THEN (SELECT MIN(drive_number) FROM strays) END IS NOT NULL"),
     (Queue::Samples, "(SELECT MIN(due_ms) FROM samples WHERE due_ms >= samples_floor) <= now_ms"),
     (Queue::Uploads, "(SELECT MIN(since_ms) FROM uploads WHERE state = 'open') <= expired_ms"),

@@ -34,8 +34,8 @@ pub async fn is_upgraded(tx: &mut Tx<'_>) -> Result<bool> {
 /// Locks older releases out, unless one of their processes may still run. Returns whether they are
 /// locked out.
 pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
-    // Processes register under this lock. So one that is starting is either seen here, or refused
-    // by the trigger of schema 22.
+    // Processes register under this lock. So an older process that is starting is either seen here,
+    // or registers afterwards. In that case a trigger on `processes` (schema 22) refuses it.
     tx.fetch_in_turn(&[Lock::wrapping_key().exclusive()])
         .await?;
     if is_upgraded(tx).await? {
@@ -49,7 +49,8 @@ pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
     {
         return Ok(false);
     }
-    // The trigger would refuse these rows in the restore of a backup.
+    // Delete the rows of the older processes. If they got into a backup, the same trigger would
+    // refuse them during its restore.
     for heartbeat in older {
         let sql = "DELETE FROM processes WHERE id = $1";
         tx.execute(sql, values![&heartbeat.process.id]).await?;

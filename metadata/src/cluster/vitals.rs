@@ -22,7 +22,7 @@ pub const REQUEST_TABLES: [&str; 11] = [
     "versions",
 ];
 
-/// The result of a leader's probe.
+/// The result of probing the PostgreSQL leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Vitals {
     /// Whether Holdfast's role finds none of its tables.
@@ -40,7 +40,8 @@ pub struct Vitals {
     pub oldest: OldestDatabase,
     /// `autovacuum_freeze_max_age`: the age at which PostgreSQL begins a vacuum by itself.
     pub freeze_age: u64,
-    /// The oldest holder that keeps a vacuum from removing and freezing rows.
+    /// The oldest session, standby, slot or prepared transaction that keeps a vacuum from removing
+    /// and freezing rows.
     pub vacuum_blocker: Option<VacuumBlocker>,
     /// The lock that has the widest effect on Holdfast.
     pub lock: Option<BlockingLock>,

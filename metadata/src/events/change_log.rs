@@ -76,8 +76,9 @@ impl Apply for TrimChanges {
 
 impl TrimChanges {
     async fn trim_passed(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        // Use one statement, so that a consumer that registers later starts at or after the
-        // returned position.
+        // Find the lowest position that any consumer may still need. One statement reads both the
+        // consumers and the oldest running transaction. So a consumer that registers afterwards
+        // starts at or after this position.
         let sql = tx.dialect().pick(
             "SELECT transaction_id, change_number FROM \
              (SELECT transaction_id, change_number FROM change_consumers \
@@ -179,9 +180,9 @@ async fn skip_consumers_to(tx: &mut Tx<'_>, to: ChangeCursor) -> Result<Vec<Chan
         .iter()
         .map(read_consumer)
         .collect::<Result<Vec<_>, _>>()?;
-    // A change feed reports the gap to its own readers.
+    // Return only the webhooks. A bucket's change feed reports the gap to its own readers.
     late.retain(|it| !it.name.starts_with(crate::snapshots::feed::CONSUMER_PREFIX));
-    // Links recover from a gap by comparing both sides.
+    // Replication to other buckets recovers from a gap by comparing all keys with the destination.
     late.retain(|it| it.name != queue::CONSUMER);
     Ok(late)
 }

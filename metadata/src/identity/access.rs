@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use crate::model::{BucketId, VersionSelector};
 
-/// The owner and access settings of a new bucket. By default it is a private bucket of the first
-/// account.
+/// The owner and access settings of a new bucket. By default it is a private bucket of the *first
+/// account*, the built-in account that every store has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewBucketAccess {
     /// Its owner.
@@ -116,7 +116,7 @@ pub enum AccessRefusal {
     /// The account can't be deleted yet.
     #[error("the account still owns buckets: delete them first")]
     AccountHasBuckets,
-    /// The first account is fixed.
+    /// The built-in first account can't be deleted or renamed.
     #[error("the first account can't be deleted or renamed")]
     FirstAccount,
 }

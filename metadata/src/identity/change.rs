@@ -25,7 +25,7 @@ pub enum IamChange {
     /// Creates or renames an account.
     PutAccount(AccountRecord),
     /// Deletes an account with its users, groups, policies and keys. Refused while it owns buckets,
-    /// and for the first.
+    /// and for the built-in first account.
     DeleteAccount(AccountId),
     /// Creates or updates a user.
     PutUser(IamUser),

@@ -22,8 +22,8 @@ use crate::sql::Row;
 
 /// A random token that is replaced by every change that could alter a [`Context`].
 ///
-/// Triggers replace it, so older binaries do too. Tokens have no order: only equality means
-/// anything.
+/// Database triggers replace it, so changes made by older releases replace it too. Tokens have no
+/// order: only equality means anything.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Generation(Uuid);
 

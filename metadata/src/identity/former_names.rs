@@ -15,8 +15,9 @@ use crate::model::BucketId;
 use crate::snapshots::base_denies;
 use crate::sql::{Tx, values};
 
-/// Call it before the user or role with this id is deleted, or stored with the folded name `next`.
-/// The caller holds the lock of all IAM writers.
+/// Removes the grants to the current name of the user or role with this id. Call it before that
+/// user or role is deleted (`next` is `None`), or is stored with the lower-case name `next`. Does
+/// nothing if the name stays the same. The caller holds the lock of all IAM writers.
 pub(super) async fn release(tx: &mut Tx<'_>, id: &str, next: Option<&str>) -> Result<()> {
     let sql = "SELECT account_id, kind, folded_name FROM iam_entities WHERE entity_id = $1";
     let Some(row) = tx.fetch_one(sql, values![id]).await? else {

@@ -1,7 +1,8 @@
 //! The rows of access keys, and their last use.
 //!
-//! Keys of releases before 0.24 may have no `status`. Their `disabled` and `policy` count instead:
-//! see schema 13.
+//! The column `status` says whether a key is enabled. Keys that were written by releases before
+//! 0.24 may have no `status`. For those, the older columns `disabled` and `policy` decide: see
+//! schema 13.
 
 pub(crate) mod fingerprints;
 pub(crate) mod root_key;
@@ -22,8 +23,9 @@ use crate::error::{MetadataError, Result};
 use crate::model::{AccessKey, RateLimited};
 use crate::sql::{Row, Tx, values};
 
-/// An SQL condition: the row of `access_keys` is enabled. A row with `policy` has 1 in `disabled`:
-/// see schema 2.
+/// An SQL condition: the row of `access_keys` is enabled. Without a `status`, a row with a `policy`
+/// counts as enabled although `disabled` is 1. That value only made releases that don't know
+/// policies refuse the key: see schema 2.
 macro_rules! key_is_enabled {
     () => {
         "COALESCE(status = 'active', disabled = 0 OR policy IS NOT NULL)"
@@ -43,9 +45,9 @@ macro_rules! select_keys {
     };
 }
 
-/// The prefix of a root key's IAM policy in `key_limit`. That column also holds limits in the
-/// format of earlier releases, for keys that those releases must refuse, and the two kinds can have
-/// the same JSON.
+/// The column `key_limit` holds a key's *limit*, a policy that caps its rights. For a root key,
+/// that is either an IAM policy or a policy in the format of earlier releases. The same JSON can be
+/// valid in both formats, so an IAM policy is stored with this prefix.
 const IAM_LIMIT_MARK: &str = "iam:";
 
 /// The document in a stored limit, and whether it is marked as an IAM policy.
@@ -90,8 +92,8 @@ pub(crate) async fn find_row(tx: &mut Tx<'_>, access_key: &str) -> Result<Option
     row.as_ref().map(read_with_secret).transpose()
 }
 
-/// The keys whose secret is encrypted, but not under `master_key`, and optionally those with a
-/// plain one.
+/// Returns the keys whose secret is encrypted under another master key than `master_key`. If
+/// `with_plain` is set, also returns those whose secret is not encrypted.
 pub(crate) async fn not_sealed_by(
     tx: &mut Tx<'_>,
     master_key: &str,
@@ -190,9 +192,11 @@ async fn insert_row(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> 
 pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bool) -> Result<()> {
     let key = find_row(tx, access_key).await?;
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
-    // This also converts a row without a `status`.
+    // Delete and insert the row instead of updating it, which also converts an old row without a
+    // `status`.
     delete_row(tx, access_key).await?;
-    // End the sessions on re-enabling too, because a request in flight may have created some.
+    // End the key's sessions when it is disabled, and again when it is re-enabled. A request that
+    // was in flight during the disabling may have created another session.
     if disabled || key.disabled {
         sessions::end_of_key(tx, access_key).await?;
     }

@@ -1,5 +1,5 @@
-//! Queries of accounts and IAM records. Entities are returned as their JSON, so that no query is
-//! generic.
+//! Queries of accounts and IAM records. Users, groups, roles and policies (*entities*) are returned
+//! as JSON text, which the caller parses. One query therefore serves all of these types.
 
 use holdfast_identity::AccountId;
 use holdfast_metadata_macros::query;
@@ -9,7 +9,7 @@ use crate::error::{MetadataError, Result};
 use crate::handle::MAX_ROWS;
 use crate::sql::{Row, Tx, Value, values};
 
-/// The account id in `column`. NULL is the first account.
+/// The account id in `column`. NULL stands for the built-in first account.
 pub(crate) fn account_id(row: &Row, column: usize) -> Result<AccountId> {
     let Some(text) = row.optional_text(column)? else {
         return Ok(AccountId::FIRST);
@@ -44,7 +44,8 @@ async fn count(tx: &mut Tx<'_>, sql: &'static str, values: &[Value<'_>]) -> Resu
     rows.first().map_or(Ok(0), |row| row.number(0))
 }
 
-/// The current state's version. Read it before the records that a change is validated against.
+/// Returns a token that changes with every change to accounts, IAM records or access keys. Read it
+/// before the records that a change is validated against.
 #[query(lookup)]
 pub async fn iam_version(tx: &mut Tx<'_>) -> Result<IamVersion> {
     let sql = "SELECT value FROM meta WHERE name = 'iam_version'";

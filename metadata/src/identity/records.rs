@@ -11,7 +11,7 @@ pub use holdfast_model::oidc::OidcSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// An account. The first one always exists.
+/// An account. Every store has a built-in *first account*, whose principals can administer it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccountRecord {
     /// Its 12-digit id.

@@ -1,9 +1,11 @@
 //! The current rights of the user or role that saved a replication or notification rule.
 //!
-//! A rule holds back the object keys that its author is denied. Deleting the author must not
-//! release those keys, but the IAM API removes all of an author's policies before the deletion.
-//! Each removal therefore stores the author's Deny policies with the buckets of its rules, in the
-//! setting `former_author:ID`. They apply while the author has no policy, and after it is deleted.
+//! A rule does not replicate or announce the object keys that a Deny policy hides from its author.
+//! Deleting the author must not expose those keys. But the IAM API requires all of an author's
+//! policies to be removed before the deletion, so the Denies are gone by then. Each removal of a
+//! policy therefore first saves the author's Deny policies in the buckets of its rules, in the
+//! setting `former_author:ID`. The saved policies apply while the author has no policy, and after
+//! it is deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,7 +88,8 @@ impl AuthoredKey<'_> {
 
 const LIST_BUCKET: &str = "s3:ListBucket";
 
-/// The condition keys that no request of the author could change. The others stay undecided.
+/// Supplies the policy condition keys whose values would be the same in any request of the author.
+/// Others, such as the client's address, are left undecided.
 struct KnownConditions<'a> {
     of: &'a AuthoredKey<'a>,
     action: &'a str,
@@ -101,8 +104,8 @@ impl Conditions for KnownConditions<'_> {
         }
         match key {
             "s3:prefix" if self.action == LIST_BUCKET => Some(self.of.key).into(),
-            // As when the rule is saved, only a rule of the account's root can use an exemption for
-            // server-side copies.
+            // A Deny may exempt server-side copies with this condition key. The exemption applies
+            // only to a rule that the account's root saved, as in the check when the rule is saved.
             "holdfast:servercopy" => {
                 let is_root = self.of.author.0.identity().is_some_and(Identity::is_root);
                 Some(is_root.to_string()).into()
@@ -172,8 +175,9 @@ async fn keep_in_bucket(
             policies.push((row.text(0)?, row.text(1)?));
         }
     }
-    // Removed Denies do not apply to an author that has a policy, and deleting the author must not
-    // revive them.
+    // Keep the Denies that were saved earlier, with one exception. If the author is deleted while
+    // it has policies, those earlier Denies were not in force, and the deletion must not revive
+    // them.
     if (removal == Removal::Policies || !has_policy(tx, id).await?)
         && let Some(earlier) = former(tx, bucket, id).await?
     {
@@ -214,8 +218,8 @@ fn corrupt(id: &str, error: &serde_json::Error) -> MetadataError {
     MetadataError::Corrupt(format!("the former author {id}: {error}"))
 }
 
-/// Returns the rights of a rule's author. Returns `None` for the account, and for an author that an
-/// older release deleted.
+/// Returns the rights of a rule's author. Returns `None` if the account itself saved the rule, or
+/// if an older release deleted the author without saving its Denies.
 pub(crate) async fn identity(
     tx: &mut Tx<'_>,
     bucket: BucketId,

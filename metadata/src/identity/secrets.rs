@@ -1,9 +1,10 @@
 //! Stores the secrets of access keys. They are encrypted with a master key, provided that every
 //! process has that key.
 //!
-//! The root key must work without any master key. Its row therefore also holds a fingerprint, and a
-//! process that was started with the matching secret uses its own copy. A former root key does not
-//! match, so it stays invalid.
+//! The root key must work without any master key. Its row therefore also holds a *fingerprint* (a
+//! hash) of its secret. A process that was started with the matching secret uses that copy, and
+//! need not decrypt the stored one. A former root key does not match the fingerprint, so it stays
+//! invalid.
 
 mod methods;
 mod resealing;
@@ -40,7 +41,7 @@ pub enum SecretFault {
 /// Why secrets are stored without encryption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlainReason {
-    /// No secret needs a master key yet, and some gateway or worker lacks the one in use.
+    /// Some gateway or worker lacks the current master key, and no secret has been encrypted yet.
     MasterKeyNotShared,
     /// All running processes have the master key, but one that ran earlier lacked it and may come
     /// back.
@@ -101,12 +102,15 @@ pub(crate) struct Secrets {
     pub(crate) keyring: OnceLock<Keyring>,
     /// The root key that the process was started with. It may have been replaced since.
     pub(crate) own_root: OnceLock<AccessKey>,
-    /// The recorded root keys that `own_root` replaces, while the replacement can't be committed.
+    /// Set while the store is read-only, so that `own_root` can't be recorded as the new root key.
+    /// It lists the root keys in the database, which this process refuses meanwhile.
     pub(crate) replaced_roots: RwLock<Option<Vec<String>>>,
     own_fingerprint: OnceLock<Fingerprint>,
-    /// Set once neither the database nor its journal has a fast fingerprint.
+    /// Set once neither the database nor its backup journal has a fingerprint in the fast,
+    /// guessable form of older releases.
     pub(crate) are_fingerprints_slow: AtomicBool,
-    /// When this process first requested a journal image without fast fingerprints.
+    /// When this process first requested a new full copy of the database in the journal, to replace
+    /// the copy that has fast fingerprints.
     pub(crate) image_wanted_ms: OnceLock<u64>,
 }
 
@@ -127,7 +131,7 @@ impl Secrets {
         };
         let keyring = self.keyring.get().cloned();
         let keyring = keyring.unwrap_or_else(Keyring::empty);
-        // The master key comes first, because a fingerprint is slow to compute.
+        // Try to decrypt first, because a fingerprint is slow to compute.
         keyring.open_secret(access_key, text).or_else(|cause| {
             let own = self.own_root.get().filter(|it| it.access_key == access_key);
             if let (Some(own), Some(expected)) = (own, root_fingerprint) {
@@ -151,11 +155,12 @@ impl Secrets {
 
     /// Returns the reason to store secrets without encryption, or `None` if they must be encrypted.
     pub(crate) async fn plain_reason(&self, tx: &mut Tx<'_>) -> Result<Option<PlainReason>> {
-        // Once one secret is encrypted, a process without the master key is not ready, and must not
-        // cause plain secrets.
+        // Once any secret other than the root key's is encrypted, all new ones must be. A process
+        // without the master key then fails its readiness check, and is no reason to store secrets
+        // unencrypted.
         let sql = "SELECT 1 FROM access_keys WHERE sealed_secret IS NOT NULL AND root_fingerprint IS NULL LIMIT 1";
-        // A standalone server that waits for the drives that hold its key must not store plain
-        // secrets meanwhile.
+        // A standalone server may keep its master key on its drives. While it waits for those
+        // drives, it has no master key, but must not store secrets unencrypted.
         let is_standalone = self.keyring.get().is_some_and(|it| !it.is_shared());
         if (is_standalone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
             return Ok(None);

@@ -1,9 +1,12 @@
 //! Temporary credentials: their rows, and their revocation.
 //!
-//! No trigger watches the table, so a new session invalidates no cached context. A revocation
-//! invalidates the gateways' cached contexts explicitly, by replacing `context_generation`. Backups
-//! and the journal leave the table out: a restore ends all sessions instead of reviving revoked
-//! ones. No worker cleans it. Each insert removes more expired rows than it adds.
+//! Gateways cache each caller's rights until `context_generation` changes. No trigger on this table
+//! changes it, so creating a session does not empty those caches. A revocation changes it
+//! explicitly.
+//!
+//! Backups and the journal leave the table out: a restore ends all sessions instead of reviving
+//! revoked ones. No worker cleans the table. Instead, each insert also removes up to 16 expired
+//! rows.
 
 mod methods;
 
@@ -76,7 +79,9 @@ impl SessionRecord {
                 provider, subject, ..
             } => {
                 let mut claims = TokenClaims::only_subject(self.account, provider, subject);
-                // A chained session may come from a provider of another account.
+                // A session that was obtained with another session may have its origin in a
+                // provider of another account. So don't attribute its subject to a provider of this
+                // account.
                 if self.parent_session.is_some() {
                     claims.known.clear();
                 }
@@ -188,7 +193,7 @@ pub struct SessionFilter {
 }
 
 /// The condition for a [`SessionFilter`] in $1 to $4, and for sessions that have not expired at $5.
-/// An account also has the sessions that its keys obtained in other accounts.
+/// The sessions of an account include those that its keys obtained in other accounts.
 macro_rules! is_selected {
     () => {
         "(owner_id = $1 OR EXISTS (SELECT 1 FROM access_keys WHERE access_key = parent_key \
@@ -199,8 +204,8 @@ macro_rules! is_selected {
     };
 }
 
-/// Stores a session. Its outcome is false, without a change, if its source has
-/// [`MAX_SESSIONS_PER_SOURCE`].
+/// Stores a session. Returns false, without a change, if its source already has
+/// [`MAX_SESSIONS_PER_SOURCE`] sessions.
 pub(crate) struct CreateSession(pub(crate) SessionRecord, pub(crate) SessionSalt);
 
 #[boxed]
@@ -313,10 +318,11 @@ pub async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u
 }
 
 /// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't
-/// come back with it.
+/// become valid again if the key is re-enabled or created again.
 pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     credentials::end_of_key(tx, access_key).await?;
-    // Chained sessions have the same source.
+    // This also ends the sessions that were obtained with those sessions, because they have the
+    // same `source`.
     let sql = "DELETE FROM iam_sessions WHERE source = $1";
     tx.execute(sql, values![access_key]).await.map(drop)
 }

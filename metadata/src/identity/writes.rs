@@ -305,8 +305,8 @@ impl<'e> EntityRow<'e> {
     }
 }
 
-/// Stores a provider and attaches the policies of its groups. The attachments put the documents
-/// into the contexts of its sessions, and keep the policies from being deleted.
+/// Stores a provider and attaches the policies of its groups. Because of these attachments, the
+/// policies are loaded with each request of the provider's sessions, and can't be deleted.
 async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
     let id = &provider.id;
     let row = EntityRow::new(provider, id, provider.account, &provider.name, "/")?;

@@ -1,15 +1,16 @@
-//! The source's versions that the last pass of an import compared. They are kept until the import
-//! is stopped.
+//! Records which versions the source had when an import finished, so that `import stop` can detect
+//! later writes to the source.
 //!
 //! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
-//! local bucket. A *pass* is one walk over the source's listing.
+//! local bucket. A *pass* is one walk over the source's listing. The last pass records each version
+//! that it compares.
 //!
-//! Clients may replace or delete their copies afterwards, and a source may give a new object an old
-//! date. Only this record therefore distinguishes a later write at the source from an object that
-//! was already imported.
+//! Nothing else could distinguish a later write from an object that was already imported. The local
+//! copy can't, because clients may replace or delete it. The date can't, because a source may give
+//! a new object an old date.
 //!
-//! Each version is a row of `import_seen`, whose key is [`PREFIX`] followed by a digest. No range
-//! of object keys includes such a key.
+//! Each version is a row of `import_seen`, whose key is [`PREFIX`] followed by a digest. Such keys
+//! sort after all object keys, so queries for object keys never see these rows.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Column, ListSql, Tx, list, values};
 
-/// Identifies one write to the source. The worker chooses the function.
+/// A hash that identifies one version at the source. The import worker computes it.
 pub type VersionDigest = [u8; 16];
 
 /// No UTF-8 text has this byte.

@@ -1,11 +1,12 @@
-//! The earlier tags of an imported version. S3 gives tags no date, so a rollback at the source
-//! shows only in the return of earlier tags.
+//! Remembers the tags that an imported version had earlier, to detect that the source was rolled
+//! back, for example to a backup. S3 does not date tags, so the only sign of such a rollback is
+//! that earlier tags reappear.
 //!
 //! An import copies a bucket from another S3 service, its *source*. The table `import_seen` records
 //! the source's versions as this store last saw them.
 //!
-//! They have their own row in `import_seen`, because the version's row also means that clients have
-//! seen the version.
+//! The earlier tags are stored in a separate row of that table. They can't go into the version's
+//! own row, because the existence of that row means that clients have seen the version.
 
 use holdfast_metadata_macros::query;
 
@@ -27,9 +28,11 @@ fn row_id(local: &Version) -> String {
     format!("{ID_PREFIX}{}", local.version_id.0)
 }
 
-/// The states whose tags [`crate::Metadata::relabel_imported`] has superseded.
+/// Returns the earlier states of `local` whose tags [`crate::Metadata::relabel_imported`] has
+/// replaced.
 ///
-/// Tags of an overwritten object are left out.
+/// States with another ETag are left out, because they belong to an object that was overwritten
+/// since.
 #[query]
 pub async fn earlier_import_tags(tx: &mut Tx<'_>, local: &Version) -> Result<Vec<SourceState>> {
     let row = tx

@@ -62,7 +62,8 @@ pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result
     }
 }
 
-/// A key that a mirror still has to compare, and its error. Keys without an error come first.
+/// Returns one key that the mirror `route` still has to compare with the source, and that key's
+/// last error. Keys without an error come first.
 #[query]
 pub async fn uncompared_key(
     tx: &mut Tx<'_>,
@@ -90,7 +91,9 @@ pub async fn start_import(
     mirrors_back: bool,
 ) -> Result<()> {
     let mut bucket = buckets::commands::lock_exclusive(tx, bucket).await?;
-    // This comes first, because it takes the lock that a new snapshot needs.
+    // An importing bucket can't have snapshots, so drop the automatic ones that are kept for other
+    // regions (safe points). This also takes the lock that creating a snapshot needs, so none can
+    // appear after the check below.
     safe_points::drop_unless_user_history(tx, bucket.id).await?;
     check_importable(tx, &bucket).await?;
     registry::hold(tx, link).await?;
@@ -121,9 +124,11 @@ pub async fn start_import(
     routes::replace(tx, &bucket, mirror.as_slice(), RoutePlan::is_mirror).await
 }
 
-/// Raises the bucket's sequences, and returns a sequence that every later change of the bucket
-/// exceeds. No imported version exceeds it, and neither does any change in the log, which may still
-/// have the deletes that emptied the bucket. The caller holds the bucket's exclusive lock.
+/// Reserves the low sequence numbers of the bucket's keys for imported versions, and returns the
+/// boundary. (A *sequence* orders the versions of a key.) Every later local change gets a sequence
+/// above the boundary. No imported version exceeds it. Neither does any row that is already in the
+/// change log, such as the deletes that emptied the bucket, so the mirror can skip those. The
+/// caller holds the bucket's exclusive lock.
 async fn raise_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     let sql = "SELECT COALESCE(MAX(sequence), 0) FROM changes WHERE bucket_id = $1";
     let logged = tx.fetch_one(sql, values![bucket.0]).await?;
@@ -137,7 +142,7 @@ async fn raise_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     Ok(sequence)
 }
 
-/// Saves the progress of the running phase. Fails with `SourceChanged` if another has begun.
+/// Saves the progress of the running phase. Fails with `SourceChanged` if another phase has begun.
 #[command(keeps_settings)]
 pub async fn save_import(tx: &mut Tx<'_>, import: &Import) -> Result<()> {
     update(tx, import, import.revision).await
@@ -170,7 +175,7 @@ async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
 }
 
 /// Begins the phase that the job names, and ends the running one. Fails with `SourceChanged` if
-/// another has begun since the import was read.
+/// another phase has begun since the import was read.
 #[command]
 pub async fn begin_import_phase(tx: &mut Tx<'_>, import: &Import) -> Result<()> {
     let phase = import.job.phase;
@@ -190,7 +195,9 @@ pub async fn begin_import_phase(tx: &mut Tx<'_>, import: &Import) -> Result<()> 
     update(tx, import, import.revision + 1).await
 }
 
-/// Runs one step of the phase `Locking` or `Stopping`. Returns whether more steps remain.
+/// Runs one step of an import's last phases, which delete its records. `Locking` also applies the
+/// COMPLIANCE retentions that were deferred during the import, and ends in `Finished`. `Stopping`
+/// ends by deleting the import itself. Returns whether more steps remain.
 #[command(keeps_settings)]
 pub async fn clean_up_import(tx: &mut Tx<'_>, import: &Import) -> Result<bool> {
     let id = import.bucket;

@@ -1,4 +1,4 @@
-//! The methods for imports that are more than one transaction.
+//! The handle's methods for imports, other than those that `#[query]` and `#[command]` generate.
 //!
 //! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
 //! local bucket. A *foreign* version was first written in another store, and arrives by import or
@@ -21,8 +21,8 @@ use crate::objects::lookup::versions;
 
 /// Imports.
 impl Metadata {
-    /// Publishes an imported version or a replica. Fails as `write` would, whose condition is
-    /// ignored.
+    /// Publishes an imported version or a replica. The errors are those of the command in `write`,
+    /// except that its preconditions are not checked.
     #[boxed]
     pub async fn insert_foreign(&self, foreign: Foreign, write: ForeignWrite) -> Result<Published> {
         if let ForeignWrite::Put(put) = &write
@@ -49,7 +49,8 @@ impl Metadata {
         run_query!(self.reader, versions::all_newer(bucket, key, 0))
     }
 
-    /// Gives an imported version the tags and the lock of `wanted`, and records the source's.
+    /// Gives an imported version the tags and the lock of `wanted`. Also records `at_source` as the
+    /// version's last seen state at the source.
     #[boxed]
     pub async fn relabel_imported(
         &self,
@@ -65,8 +66,8 @@ impl Metadata {
         .await
     }
 
-    /// Starts the sync that applies an operator's choices. A running sync restarts and keeps its
-    /// options.
+    /// Starts a copy pass over the source, which applies an operator's decisions about conflicting
+    /// keys. If such a pass is running, it restarts and keeps its options.
     #[boxed]
     pub async fn apply_import_choices(&self, bucket: BucketId) -> Result<()> {
         while let Some(mut import) = self.imports(Some(bucket)).await?.pop() {

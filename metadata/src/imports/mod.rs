@@ -5,17 +5,18 @@
 //! any more. A command fails with `SourceChanged` if the import is no longer in the state that the
 //! caller read.
 //!
-//! - **A key's versions arrive newest first,** at sequences below those of all local writes. The
-//!   local versions are therefore always the newest ones, and ordinary commands find the true
-//!   current version.
-//! - **Removing or updating a version leaves an override,** which hides the source's version and
-//!   keeps it from being imported again.
+//! - **A key's versions arrive newest first,** at sequences below those of all local writes. So if
+//!   a key has any version here, its newest one is here, and ordinary commands find the true
+//!   current version without asking the source.
+//! - **Removing or updating a version leaves an *override*,** a row that hides the source's version
+//!   and keeps it from being imported again.
 //! - **Once a client has changed a key, its local state is authoritative.** The gateway therefore
 //!   imports all versions of a key before a client may delete one by its id.
 //! - **Until the switch, the source is authoritative for all other keys,** including deletes.
 //! - **A change at the source after a client's local change, or after the switch,** is recorded as
 //!   a conflict.
-//! - **If MinIO runs on its volume again,** each earlier local change is a conflict too.
+//! - **The source may be the folders of a stopped MinIO.** If MinIO is run on them again, each
+//!   local change from before that is a conflict too.
 
 pub(crate) mod at_finish;
 pub(crate) mod earlier_tags;

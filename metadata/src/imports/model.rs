@@ -22,9 +22,11 @@ pub struct Import {
     pub bucket: BucketId,
     /// Its name; empty if it was deleted.
     pub name: String,
-    /// The source; `None` once it is no longer consulted.
+    /// The name of the link (the registered S3 service) that has the source. `None` once the source
+    /// is no longer consulted.
     pub link: Option<String>,
-    /// Progress is saved only while this is unchanged.
+    /// Rises with each new phase. A worker's progress is saved only if this is unchanged since the
+    /// worker read it.
     pub revision: u64,
     /// Its settings and progress.
     pub job: ImportJob,
@@ -49,7 +51,8 @@ pub struct ImportJob {
     /// ends with a source that is not empty.
     #[serde(default)]
     pub allows_empty: bool,
-    /// A sample of the keys that the last complete pass listed and that may not have arrived.
+    /// A sample of the keys that the last complete pass listed, but that may not have been copied
+    /// yet. If the source stops listing them, it may have lost data.
     #[serde(default)]
     pub awaited_keys: Vec<String>,
     /// The latest modification time that a complete pass has listed.
@@ -67,7 +70,8 @@ pub struct ImportJob {
     pub source: SourceFacts,
 }
 
-/// The source's identity, and how far this store follows it.
+/// Facts about the source: which bucket it is, how it behaves, and whether its changes still apply
+/// here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SourceFacts {
@@ -77,14 +81,15 @@ pub struct SourceFacts {
     pub bucket: Option<String>,
     /// The bucket's creation date, if the key may list buckets.
     pub created: Option<String>,
-    /// Whether the source serves keys that it does not list.
+    /// Whether the source may serve keys that it does not list. This is set if the source is a
+    /// MinIO server.
     pub hides_keys: bool,
     /// Settings that are not compared.
     pub skipped_settings: Vec<String>,
-    /// Whether a sync has completed after the clients switched to this store. Reads then trust the
-    /// local copies.
+    /// Whether a copy pass has completed after the clients switched to this store. Reads then trust
+    /// the local copies.
     pub is_switched: bool,
-    /// When the last such sync was requested, by the source's clock. It is kept if the operator
+    /// When the last such pass was requested, by the source's clock. It is kept if the operator
     /// reverts the switch.
     pub switched_ms: Option<u64>,
     /// How far the source's clock is ahead of this store's. 0 unless a `Date` header has shown that
@@ -95,7 +100,8 @@ pub struct SourceFacts {
     /// The last pass was refused because the source looks emptied, so reads do not follow its
     /// deletes.
     pub may_be_emptied: bool,
-    /// The source's versions up to this date predate any unresolved data loss at the source.
+    /// The date up to which the source was last known to have all its versions. It is used to tell
+    /// a rollback of the source from ordinary deletes.
     pub intact_until_ms: Option<u64>,
     /// Set if the source is the folders of a stopped MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -154,8 +160,9 @@ pub struct ReleaseSpace {
 }
 
 impl SourceFacts {
-    /// Converts a local time to the latest source date that is not after it. A write within the
-    /// same whole second counts as later, so an ambiguous case causes a conflict and no loss.
+    /// Converts a time of this store's clock to the source's clock. If the source's dates are whole
+    /// seconds, the result is just before that second. A write at the source within the same second
+    /// then counts as later. So an unclear order causes a conflict, and never the loss of a write.
     pub const fn source_time_ms(&self, own_ms: u64) -> u64 {
         let ms = own_ms.saturating_add_signed(self.clock_ahead_ms);
         match self.has_whole_seconds {
@@ -164,8 +171,8 @@ impl SourceFacts {
         }
     }
 
-    /// The date of the newest object of the source that a write or delete here at `own_ms`
-    /// supersedes.
+    /// Returns the latest date that an object at the source may have and still be superseded by a
+    /// local write or delete at `own_ms`.
     pub fn superseded_until_ms(&self, own_ms: u64) -> u64 {
         let before = self.source_time_ms(own_ms).saturating_sub(1);
         before.min(self.switched_ms.unwrap_or(u64::MAX))
@@ -208,8 +215,8 @@ pub struct Pass {
     pub is_recorded: bool,
     /// When the pass was requested. Releases up to 0.11.3 require this field.
     pub began_ms: u64,
-    /// Whether this is a release's second walk, for the keys that did not fit before the others had
-    /// freed their space.
+    /// Whether this is the second walk of a pass that `releases`. It is for the keys that did not
+    /// fit before the others had freed their space.
     #[serde(default)]
     pub is_second_round: bool,
     /// Where the pass resumes.
@@ -252,8 +259,8 @@ pub struct Tally {
     /// Imported versions that were removed, because the source no longer has them.
     #[serde(default)]
     pub removed: u64,
-    /// The removed versions that were moved to another bucket, because the source may have lost
-    /// them.
+    /// How many of the removed versions were kept in another bucket, because the source may have
+    /// lost them by accident.
     #[serde(default)]
     pub set_aside: u64,
     /// The space needed by the versions that were not copied for lack of free space.
@@ -284,13 +291,14 @@ pub struct KeyState {
     /// The uids of versions whose bytes are recorded as lost, or are only in regions that are
     /// declared down.
     pub lost: BTreeSet<Uuid>,
-    /// The source's versions as clients last saw them, by id. Has the id [`Self::ALL_VERSIONS`] if
-    /// an operator has named the key.
+    /// The source's versions as clients last saw them, by id. Also has an entry for
+    /// [`Self::ALL_VERSIONS`] if an operator has asked for this key to be imported whether or not
+    /// the source lists it.
     pub seen: BTreeMap<String, SourceState>,
 }
 
 impl KeyState {
-    /// The id in an override of all versions.
+    /// The version id that stands for all versions of the key.
     pub const ALL_VERSIONS: &str = "";
 
     /// Returns whether the source no longer affects this key.

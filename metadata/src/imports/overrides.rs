@@ -205,7 +205,8 @@ pub async fn import_touched(
          (SELECT key FROM versions WHERE bucket_id = $2 AND key >= low ORDER BY key LIMIT 1) < high OR \
          (SELECT key FROM import_overrides WHERE bucket_id = $2 AND key >= low ORDER BY key LIMIT 1) < high",
     );
-    // No UTF-8 text has the byte FF.
+    // Each key or prefix becomes a range. The range of a key ends at the key plus the byte 00. That
+    // of a prefix ends at the prefix plus FF, a byte that no UTF-8 text has.
     let range = |name: &str, end| [hex::encode(name), hex::encode(name) + end];
     let ranges = list(
         keys.iter()
@@ -219,8 +220,8 @@ pub async fn import_touched(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first `limit` keys in `(after, until]` that clients have seen, or that an operator has
-/// named.
+/// The first `limit` keys in `(after, until]` that clients have read from the source or changed, or
+/// that an operator has asked to import by name.
 #[query]
 pub async fn import_seen_keys(
     tx: &mut Tx<'_>,
@@ -236,7 +237,8 @@ pub async fn import_seen_keys(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first `limit` keys in `(after, until]` with a version that a client wrote until `until_ms`.
+/// The first `limit` keys in `(after, until]` with a version that a client wrote here at or before
+/// `until_ms`.
 #[query]
 pub async fn import_written_keys(
     tx: &mut Tx<'_>,
@@ -253,8 +255,9 @@ pub async fn import_written_keys(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first `limit` keys in `(after, until]` that have an imported version, or one that was lost
-/// with a region or is only in a region that is declared down.
+/// The first `limit` keys in `(after, until]` that have an imported version, or an unreadable
+/// version. A version is unreadable if its bytes were lost with a region, or are only in regions
+/// that are declared down.
 #[query]
 pub async fn imported_keys(
     tx: &mut Tx<'_>,

@@ -23,10 +23,11 @@ use crate::objects::versions::write::{self, Existing, Writing};
 use crate::objects::versions::{KeyChange, Kind};
 use crate::sql::{Tx, values};
 
-/// Imported versions have lower sequences, and all other versions of their bucket higher ones.
+/// The end of the reserved range. Imported versions have sequences below this, and all other
+/// versions of their bucket have higher ones.
 pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
-/// The range of sequences that the newest version of a listing leaves free for the older versions
-/// that follow it.
+/// Number of sequences left free below a key's newest imported version, for its older versions,
+/// which arrive later.
 const GAP: u64 = 1 << 24;
 
 /// Chooses the sequence of an imported version, and whether it becomes current. Removes an outdated
@@ -111,9 +112,10 @@ pub(crate) async fn find_slot(
     )
 }
 
-/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be
-/// deleted. Not for MinIO's volume: that import stays open for as long as the operator keeps
-/// MinIO's files.
+/// Turns a COMPLIANCE retention into GOVERNANCE until the import finishes, so that the objects of a
+/// failed import can still be deleted. This is not done if the source is the folders of a stopped
+/// MinIO. Such an import stays unfinished for as long as the operator keeps MinIO's files, so the
+/// objects would lack their protection for too long.
 pub(crate) async fn defer_compliance(
     tx: &mut Tx<'_>,
     writing: &Writing<'_>,

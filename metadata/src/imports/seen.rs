@@ -1,13 +1,14 @@
-//! The source's state as this store last saw it, which shows on which side a later difference
-//! arose.
+//! Records the source's state as this store last saw it. If the two sides differ later, the record
+//! shows which of them has changed.
 //!
 //! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
 //! local bucket. The records are rows of `import_seen`. A version is *overridden* once a client has
 //! changed or deleted it here.
 //!
-//! An unchanged imported version is its own record. A row is written before a client changes such a
-//! version, and when a client reads a version from the source. A row that is missing or outdated
-//! causes a conflict, never a loss.
+//! An imported version that no client has changed needs no row, because it still equals the
+//! source's version as it was seen. A row is written before a client changes such a version, and
+//! when a client reads a version from the source. A row that is missing or outdated causes a
+//! conflict, never a loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,11 +61,14 @@ impl From<&Version> for SourceState {
 /// The reason to record a version of the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordReason {
-    /// A client reads it, or an operator has decided about it.
+    /// A client reads the version from the source, or an operator has decided about it. This
+    /// replaces any earlier record.
     Latest,
-    /// A client is about to change its copy. A record that exists is at least as new.
+    /// A client is about to change the local copy. An existing record is kept, because it is at
+    /// least as new as that copy.
     First,
-    /// An operator has chosen the state here, so the version is overridden too.
+    /// An operator has rejected the source's version in favour of this store's state. The version
+    /// is also marked as overridden.
     Rejected,
 }
 
@@ -79,7 +83,7 @@ pub struct SeenSetting {
     pub earlier: Vec<String>,
 }
 
-/// By the name of their subresource.
+/// A bucket's settings, by the name of their S3 subresource, such as `lifecycle`.
 pub type SeenSettings = BTreeMap<String, SeenSetting>;
 
 /// One version of a key. Unlike [`super::KeyState`], its cost does not depend on the number of
@@ -90,7 +94,8 @@ pub struct VersionState {
     pub version: Option<Version>,
     /// Whether the version was changed or deleted here.
     pub is_overridden: bool,
-    /// Whether the only override is that of the whole key, which the mirror has taken over.
+    /// Whether the version is overridden only because its whole key is. That happens, for example,
+    /// before the key's local changes are sent back to the source.
     is_only_detached: bool,
     /// The version's recorded state at the source.
     pub seen: Option<SourceState>,
@@ -198,7 +203,7 @@ pub async fn record_import_seen(
         .map(drop)
 }
 
-/// Adds keys that the source may not list.
+/// Adds keys that an operator has named, because the source may serve them without listing them.
 ///
 /// Makes every later pass look for these keys, whether the source lists them or not.
 #[command(keeps_settings)]
@@ -253,6 +258,7 @@ impl Apply for Relabel {
         if own.is_current {
             self.notify_mirror(tx, bucket).await?;
         } else if !overrides::exists(tx, bucket.id, key, &own.version_id.0).await? {
+            // For a noncurrent version that no client has changed, only update an existing record.
             // A new record would imply that clients have seen the version, and would end a conflict
             // without an operator's choice.
             return refresh(tx, &writing, &own.version_id, &self.at_source).await;
@@ -347,8 +353,8 @@ pub async fn save_import_settings(
         .map(drop)
 }
 
-/// Deletes some records of an import that has ended, but none of [`at_finish`]. Returns whether
-/// more may remain.
+/// Deletes some records of an import that has ended, but not the rows that [`at_finish`] keeps in
+/// the same table. Returns whether more may remain.
 pub(crate) async fn prune(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     tx.execute(
         "DELETE FROM import_settings WHERE bucket_id = $1",

@@ -4,7 +4,8 @@
 //! *fingerprint* identifies the state of both sides when the difference was found.
 //!
 //! A row stays until a worker finds both sides equal. An operator's choice applies only to the
-//! recorded fingerprint, so it never decides about a later write.
+//! recorded fingerprint, so it is dropped if either side changes again. An *accepted* difference is
+//! one for which the operator chose to let each side keep its own state.
 
 use std::collections::BTreeMap;
 
@@ -241,8 +242,8 @@ pub async fn clear_difference(tx: &mut Tx<'_>, pair: Pair, subject: Subject) -> 
     .map(drop)
 }
 
-/// Stores a choice for those `differences` that are unchanged, and returns their number. A route
-/// queues the keys.
+/// Stores a choice for those `differences` that are unchanged, and returns their number. For a
+/// route, also queues their keys, so that the worker applies the choice.
 #[command(keeps_settings)]
 pub async fn choose(
     tx: &mut Tx<'_>,

@@ -10,7 +10,9 @@ use super::{RoutePlan, queue};
 use crate::error::Result;
 use crate::sql::{Column, ListSql, Tx, list, values};
 
-/// The prefix of the listing's cursor in `compare_after`. This byte sorts after every key.
+/// The column `compare_after` holds the comparison's cursor. In the first half it is a local key.
+/// In the second half it is this byte, which sorts after every key, followed by the cursor of the
+/// destination's listing.
 pub(super) const LISTING: &[u8] = &[0xff];
 
 /// Returns the cursor at which a comparison continues to list the destination, once all local
@@ -23,8 +25,10 @@ pub async fn destination_cursor(tx: &mut Tx<'_>, route: Uuid) -> Result<Option<V
         .transpose()
 }
 
-/// Queues those `keys` of the destination's page at `cursor` that are unknown here. Without `next`
-/// the comparison ends. Does nothing if the comparison has restarted.
+/// Processes one page of the destination's listing, which began at `cursor`. Queues those of its
+/// `keys` that this bucket has not written or deleted since the route's rules began, and saves the
+/// cursor `next`. Without `next`, the comparison ends. Does nothing if the comparison has restarted
+/// meanwhile.
 #[command(keeps_settings)]
 pub async fn queue_extra_keys(
     tx: &mut Tx<'_>,

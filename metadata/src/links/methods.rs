@@ -32,13 +32,14 @@ impl Metadata {
         run_command!(self, put_link(name, settings, secret, secrets))
     }
 
-    /// Whether bytes of the version were lost with a region.
+    /// Whether some of the version's bytes were lost when a region was given up.
     #[boxed]
     pub async fn is_lost(&self, version: &Version) -> Result<bool> {
         run_query!(self.reader(Lookup), copying::table::has_lost(&version.uid))
     }
 
-    /// Queues the keys of the next changes. Returns whether more may follow.
+    /// Reads the next rows of the change log, and queues their keys for replication. Returns
+    /// whether more may follow.
     #[boxed]
     pub async fn feed_routes(&self) -> Result<bool> {
         Ok(run_query!(self.reader, queue::has_changes())? && self.run(Feed).await?)

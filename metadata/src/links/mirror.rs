@@ -2,8 +2,9 @@
 //!
 //! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
 //! local bucket. A *mirror* is the route that sends an importing bucket's changes back to the
-//! import's source. It may overwrite only an object that this store has seen, and stores that
-//! knowledge as *receipts*.
+//! import's source. To avoid destroying a write that went directly to the source, the mirror
+//! overwrites only an object that this store has seen. Rows called *receipts* record which objects
+//! those are.
 
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
@@ -35,7 +36,8 @@ async fn store(
     Ok(())
 }
 
-/// Records that a version is older than the one that it replaced, so that sending it is a conflict.
+/// Records that a version was restored from an older state. The mirror then reports a conflict
+/// instead of sending it, because it could overwrite a newer object at the source.
 pub(crate) async fn note_restored(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

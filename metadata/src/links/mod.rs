@@ -1,8 +1,9 @@
 //! Replication to other buckets, in this store or at another S3 service. See
 //! `docs/internals/adr/0027-links-replicate-state.md`.
 //!
-//! A *link* is a service with an access key for it. A *route* is a bucket and one destination. The
-//! change log only says which keys to visit. The data to send follows from a key's versions and the
+//! A *link* is another S3 service, registered with its address and an access key. A *route*
+//! replicates one bucket to one destination bucket. The change log only says which keys to *visit*,
+//! that is, to check for unsent versions. The data to send follows from a key's versions and the
 //! route's *receipts*, which record what the destination has acknowledged. A repeated visit
 //! therefore sends nothing twice.
 

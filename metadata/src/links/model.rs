@@ -101,8 +101,8 @@ impl Version {
 pub enum Comparison {
     /// Versions that were written here.
     Own = 1,
-    /// Replicas too, as for a site that has lost its own writes. The numbers are stored, and
-    /// combined with `|`.
+    /// Also versions that arrived here as replicas. This refills a destination that has lost the
+    /// objects which were first written there. The numbers are stored, and combined with `|`.
     WithReplicas = 3,
 }
 
@@ -148,7 +148,8 @@ pub struct RouteStatus {
     pub pending: u64,
     /// Keys that are set aside.
     pub failed: u64,
-    /// Keys with a difference that is not accepted. They are set aside between visits.
+    /// Keys that differ from the destination, where no operator has accepted the difference. They
+    /// are set aside, and checked again from time to time.
     pub differences: u64,
     /// The age of the oldest change that has not been sent.
     pub lag_ms: u64,
@@ -161,12 +162,14 @@ pub struct QueuedKey {
     pub route: Uuid,
     /// The key.
     pub key: Vec<u8>,
-    /// The time of its oldest unsent change, if the change log named it.
+    /// The time of its oldest unsent change. `None` if it was queued only by a comparison.
     pub changed_ms: Option<u64>,
     /// Whether its receipts are to be checked at the destination.
     pub is_compared: bool,
     /// Whether its replicas are to be sent too.
     pub sends_replicas: bool,
+    /// Rises each time the key is queued. It shows whether the key was queued again while it was
+    /// being sent.
     pub(crate) stamp: u64,
     pub(crate) attempts: u32,
 }
@@ -215,8 +218,8 @@ pub struct Receipt {
     /// The version was skipped because an operator chose the destination's object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_waived: bool,
-    /// The tags and lock at the destination may be those of `attempted`. Without `attempted` they
-    /// are unknown.
+    /// Whether the destination may have other tags or another lock than `tags` and `lock`. It may
+    /// then have those of `attempted`. If that is `None`, it may have any.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_uncertain: bool,
     /// Tags and a lock that were sent without a response.
@@ -232,13 +235,16 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// The uid of the receipt for a write that may have arrived without a response.
+    /// Receipts are stored under the uid of their version, and the following reserved uids identify
+    /// special receipts. This one is for a write that was sent but got no response, and so may have
+    /// arrived.
     pub const IN_FLIGHT: Uuid = Uuid::max();
     /// The uid of the receipt for the destination's current object, as this store last saw or wrote
     /// it. That receipt outlives the local versions.
     pub const SEEN: Uuid = Uuid::from_u128(u128::MAX - 2);
-    /// The uid of a mirror's receipt with the ETag of an object that a client has read from the
-    /// source.
+    /// The uid of the receipt with the ETag of an object that a client has read from an import's
+    /// source. Only a *mirror*, the route that sends changes back to that source, has such
+    /// receipts.
     pub const READ: Uuid = Uuid::from_u128(u128::MAX - 3);
 
     /// The receipt for a version that must not be sent.
@@ -258,7 +264,8 @@ impl Receipt {
         self
     }
 
-    /// Whether any other tags or lock at the destination may be newer than those here.
+    /// Whether nothing is known about the destination's tags and lock. If they differ from the
+    /// local ones, they may be newer, and must not simply be overwritten.
     pub const fn is_unknown(&self) -> bool {
         self.is_uncertain && self.attempted.is_none()
     }

@@ -24,8 +24,8 @@ use crate::objects::versions::write::{self, Writing};
 use crate::objects::versions::{KeyChange, Kind};
 use crate::sql::{Tx, values};
 
-/// Number of sequences left free below a moved version, for the replicas that arrive after a
-/// partition.
+/// Number of sequences left free below each version that `move_up` moves. After a network partition
+/// many older replicas arrive, and they then fit in without further moves.
 const GAP: u64 = 1 << 12;
 /// How far in the future a replica may be dated. The key's next writes inherit its date, so a wrong
 /// clock must not move it far.
@@ -50,7 +50,8 @@ pub async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
         )
         .await?;
     let fixed: serde_json::Value = row.map(|row| row.json(0)).transpose()?.unwrap_or_default();
-    // In the form of `x-amz-id-2`, so that a link to this store itself can be noticed.
+    // Format the id as in the response header `x-amz-id-2`. Comparing the two shows whether a link
+    // points back to this store.
     let cluster =
         serde_json::from_value::<ClusterId>(fixed["cluster"].clone()).map(|it| it.to_string());
     Ok(cluster.unwrap_or_default())
@@ -67,7 +68,8 @@ pub(crate) async fn find_slot(
 ) -> Result<Slot> {
     let (bucket, key, at_ms) = (writing.bucket.id, writing.key, replica.last_modified_ms);
     check(tx, &writing, replica).await?;
-    // A null version and an imported one were sent under their uid.
+    // The replica may be one of this bucket's own versions coming back. A null or imported version
+    // was sent with its uid as the version id, so look for that uid too.
     if origin == own_origin
         && let Ok(uid) = Uuid::try_parse(&replica.version_id.0)
         && versions::of_uid(tx, &uid)
@@ -85,8 +87,8 @@ pub(crate) async fn find_slot(
     }
     let mut floor = older.map_or(0, |it| it.sequence);
     let mut newer = versions::next_newer(tx, bucket, key, floor).await?;
-    // The marker of a lifecycle rule is not replicated, so it must hide only the version that has
-    // expired.
+    // Place the replica above any delete markers of lifecycle rules. Such a marker exists only in
+    // this store, and must hide only the version that it expired.
     while let Some(marker) = newer.take_if(|it| it.is_expiry()) {
         floor = marker.sequence;
         newer = versions::next_newer(tx, bucket, key, floor).await?;
@@ -110,8 +112,8 @@ pub(crate) async fn find_slot(
         )
         .await?;
     }
-    // A replica that was deleted and is sent again needs a higher sequence than that delete in the
-    // change log.
+    // If this replica was deleted here and now arrives again, the change log has its delete. The
+    // replica then needs a higher sequence than that delete.
     let sql = "SELECT 1 FROM changes WHERE bucket_id = $1 AND key = $2 AND version_id = $3 LIMIT 1";
     let was_deleted = tx
         .exists(sql, values![bucket.0, key, &replica.version_id.0])

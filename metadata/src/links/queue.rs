@@ -6,9 +6,9 @@
 //! importing bucket's changes back to the import's source. A row's *stamp* rises each time its key
 //! is queued.
 //!
-//! The position in the change log moves in the transaction that queues the keys. A key has one row
-//! however often it changes, so a destination that is offline holds back neither the log nor more
-//! than a row for each key.
+//! One transaction reads the change log, queues the changed keys, and advances the position in the
+//! log. A key has one row in the queue however often it changes. So a destination that is offline
+//! does not keep the log from being trimmed, and costs at most one row per key.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -30,14 +30,17 @@ use crate::model::{BucketId, Change, ChangeCursor, Version};
 use crate::objects::lookup::versions;
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
 
-/// The reader of the change log for all routes. A webhook's name has no slash.
+/// The name under which all routes together read the change log. It can't collide with the name of
+/// a webhook's consumer.
 pub(crate) const CONSUMER: &str = "links/";
 const ROWS_AT_ONCE: usize = 500;
-/// Number of consecutive failures after which a key is set aside.
+/// Number of consecutive failures after which a key is *set aside*: it is reported as failed, and
+/// retried at growing intervals.
 const ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 3_600_000;
 const RETRY: Backoff = Backoff::from_millis(500, LONGEST_PAUSE_MS);
-/// Differences are rechecked this far apart, so that millions of them do not delay new writes.
+/// Keys that differ from the destination are rechecked at least this far apart from each other, so
+/// that millions of them do not delay new writes.
 const RECHECK_SPACING_MS: u64 = 1000;
 /// A comparison raises a key's stamp by this amount, and a change raises it by 1. The end of a
 /// visit can thus tell which of the two happened meanwhile.
@@ -97,11 +100,11 @@ impl Apply for Feed {
     }
 }
 
-/// Queues for the mirrors the unread changes up to `last`, at most `limit`, before they are cut
-/// from the log.
+/// Called before the change log is trimmed up to `last`. Queues the unread changes up to there, at
+/// most `limit`, for the mirrors.
 ///
-/// A comparison can't replace them: it does not know whether a key was deleted here or written
-/// directly to the source.
+/// Other routes recover from a gap in the log with a comparison, but a mirror can't. A comparison
+/// does not show whether a key was deleted here or written directly to the source.
 pub(crate) async fn feed_mirrors(tx: &mut Tx<'_>, last: ChangeCursor, limit: usize) -> Result<()> {
     let Some(consumer) = consumer(tx).await?.filter(|it| it.cursor < last) else {
         return Ok(());
@@ -116,8 +119,8 @@ async fn enqueue_changes(
     changes: &[Change],
     is_affected: fn(&RoutePlan) -> bool,
 ) -> Result<()> {
-    // Read the routes after the changes, so that the list has every route that is older than one of
-    // the changes.
+    // Read the routes after the changes. Otherwise a route that was created in between would be
+    // missing, and would never get the changes that were made after its creation.
     let routes = routes::routes(tx, None).await?;
     let now_ms = tx.now_ms();
     for route in routes.iter().filter(|it| is_affected(&it.plan)) {
@@ -322,8 +325,8 @@ pub async fn set_receipts(
     Ok(())
 }
 
-/// Sets a key with a recorded difference aside without counting an attempt, unless it was queued
-/// again.
+/// Postpones a key that differs from the destination, with `reason` as its error. This does not
+/// count as a failed attempt. If the key was queued again meanwhile, it is due at once instead.
 #[command(keeps_settings)]
 pub async fn set_key_aside(tx: &mut Tx<'_>, queued: &QueuedKey, reason: String) -> Result<()> {
     let (route, key, stamp) = (&queued.route, &queued.key, queued.stamp);
@@ -337,7 +340,8 @@ pub async fn set_key_aside(tx: &mut Tx<'_>, queued: &QueuedKey, reason: String) 
     Ok(())
 }
 
-/// Takes a key off the queue, unless it was queued again. It was read at `as_of_ms`.
+/// Takes a key off the queue after a visit, unless it was queued again meanwhile. `as_of_ms` is
+/// when the visit read the key, so all earlier changes have been sent.
 #[command(keeps_settings)]
 pub async fn finish_key(tx: &mut Tx<'_>, queued: &QueuedKey, as_of_ms: u64) -> Result<()> {
     let (route, key, now_ms) = (&queued.route, &queued.key, tx.now_ms());

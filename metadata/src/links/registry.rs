@@ -49,7 +49,8 @@ pub(crate) async fn hold(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     })
 }
 
-/// The associated data of a link's secret. No access key has a space.
+/// Returns the associated data with which a link's secret is encrypted. The secrets of access keys
+/// use the key's id for this. No such id has a space, so the two can't be confused.
 fn owner(name: &str) -> String {
     format!("link {name}")
 }
@@ -104,7 +105,8 @@ pub(crate) async fn put_link(
         MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
     })?;
     master_keys::commands::hold_key(tx, master.id().as_str()).await?;
-    // At another address the receipts may no longer be true.
+    // If the address changes, the new service may lack the objects that the old one acknowledged.
+    // So compare all keys of the link's routes again.
     if links(tx, Some(&name))
         .await?
         .iter()

@@ -18,7 +18,7 @@ use crate::events;
 use crate::model::{Bucket, BucketId, Versioning};
 use crate::sql::{Row, Tx, values};
 
-/// How long a conflict is listed.
+/// How long the record of a conflict (two concurrent writes to a key in different stores) is kept.
 const CONFLICT_AGE_MS: u64 = 90 * 24 * 3_600_000;
 
 /// All routes, or those of one bucket.
@@ -156,7 +156,8 @@ async fn store(
     )
     .await?;
     events::commands::register(tx, CONSUMER).await?;
-    // Finds the versions that the rules cover and that are older than the route.
+    // Start a comparison, to queue the existing versions that the new or changed rules cover. The
+    // change log only supplies later writes.
     if !plan.is_mirror() && before.is_none_or(|it| it.plan.rules != plan.rules) {
         compare_route(tx, id, Comparison::Own).await?;
     }

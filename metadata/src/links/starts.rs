@@ -1,12 +1,15 @@
 //! The times from which replication rules apply, preserved across edits.
 //!
-//! An edit must not drop the backlog, send versions that no rule has selected, or apply earlier
-//! deletes to a destination that has kept their objects.
+//! A rule replicates only the versions written from its `from_ms` on, and the delete markers from
+//! its `deletes_from_ms` on. A client always replaces all rules at once, so each new rule takes
+//! these times from the old rules that covered its keys. Otherwise an edit could drop versions that
+//! still wait to be sent, or send old versions that no rule had selected. It could also send old
+//! deletes to a destination that was meant to keep those objects.
 
 use super::LinkRule;
 
-/// Sets the start times of `rules`. A rule that continues none of the `old` rules starts at
-/// `now_ms`.
+/// Sets the start times of `rules`. A rule takes the start of an `old` rule whose filter is the
+/// same or wider. If there is none, it starts at `now_ms`.
 pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) {
     rules.retain(|rule| !rule.is_disabled || old.iter().any(|it| has_same_filter(it, rule)));
     let removed: Vec<_> = old
@@ -24,7 +27,8 @@ pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) 
         rules[index].deletes_from_ms =
             start_of_deletes(&rules[index], &rules[..index], old, now_ms);
     }
-    // A filter that was widened keeps its earlier start, for its own keys only.
+    // If an old rule was replaced by a wider one that starts later, add a rule with the old filter
+    // and the old start. The old rule's unsent versions are then still replicated.
     for old in removed {
         if let Some(wider) = rules
             .iter()
@@ -41,8 +45,10 @@ pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) 
     }
 }
 
-/// Returns the latest start among the old rules that governed the delete markers that `rule` now
-/// governs.
+/// Returns the time from which `rule` replicates delete markers, or `None` if it replicates none.
+/// That is the latest such time among the old rules that covered its keys. An old rule that
+/// replicated no deletes counts as `now_ms`. `above` is the new rules that take precedence over
+/// `rule`.
 fn start_of_deletes(
     rule: &LinkRule,
     above: &[LinkRule],
@@ -69,6 +75,7 @@ fn start_of_deletes(
     Some(from_ms)
 }
 
+/// Whether `wider` selects every object that `rule` selects.
 fn includes(wider: &LinkRule, rule: &LinkRule) -> bool {
     wider.selects(rule.prefix.as_bytes(), &rule.tags)
 }

@@ -113,8 +113,8 @@ pub async fn route_states_of(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<R
     Ok(states)
 }
 
-/// Returns whether the version's key has a recorded difference. This needs its own check, because a
-/// key whose difference was accepted has left the queue.
+/// Returns whether the version's key has a recorded difference. The queue's error does not always
+/// show that, because a key leaves the queue once an operator has accepted its difference.
 async fn differs(tx: &mut Tx<'_>, route: Uuid, version: &Version) -> Result<bool> {
     let pair = Pair {
         bucket: version.bucket,

@@ -2,8 +2,8 @@
 //!
 //! Parts take the upload's shared lock. Complete and Abort take it exclusively, so exactly one of
 //! the two wins and no part is added afterwards. A command that ends an upload also locks the
-//! upload's row. This is needed because the uploads of a deleted bucket, which can get no more
-//! parts, are ended without their advisory locks.
+//! upload's row. The row lock is needed because the uploads of a deleted bucket are ended without
+//! taking each upload's lock. That is safe, because they can get no more parts.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;

@@ -1,19 +1,21 @@
-//! The release queue: uploads that have ended and still have parts.
+//! The release queue: uploads that have ended and still have parts. To *release* a part is to
+//! delete its row and its references to blobs, so that the blobs can be freed.
 //!
 //! For clients, an upload ends in one small transaction, which also subtracts its parts from the
 //! bucket's totals. The parts and their references are removed in bounded steps. The first step
 //! runs in that same transaction and is enough for most uploads. A worker runs the others. An
 //! interrupted step is rolled back completely.
 //!
-//! A queued upload is `aborted` with `since_ms` 0, so it sorts first in an existing index. Once all
-//! its parts are removed, `since_ms` is set to the current time.
+//! The queue is not a table of its own. A queued upload is a row of `uploads` with the state
+//! `aborted` and `since_ms` 0, so it sorts first in the index on those columns. Once all its parts
+//! are removed, `since_ms` is set to the current time.
 //!
-//! The remaining rows of a removed version or a replaced part are queued as the only part of an
-//! internal upload that no client sees.
+//! A removed version or a replaced part may have too many rows for one transaction. The remaining
+//! rows are queued as the only part of an internal upload that no client sees.
 //!
 //! **A deleted bucket** may have more open uploads than one transaction can end. The others stay
-//! open but unreachable, because a bucket's id is never reused. As long as any remain, the queue
-//! contains an upload of that bucket: a step queues the next ones before it removes one.
+//! open but unreachable, because a bucket's id is never reused. They are not forgotten: whenever a
+//! step processes an upload of a deleted bucket, it first queues that bucket's next open uploads.
 
 use uuid::Uuid;
 
@@ -77,7 +79,8 @@ pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<()> {
     )
     .await?;
     let ended = end_next(tx, bucket).await?;
-    // Each upload costs several rows, so if a full batch was ended, some of it stays in the queue.
+    // Each upload costs several rows of the budget. So if `end_next` queued a full batch, some of
+    // those uploads stay in the queue, and later steps continue with this bucket.
     release_each(tx, &ended, ROWS_AT_ONCE).await?;
     Ok(())
 }

@@ -57,8 +57,8 @@ pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
         values![&policy.name, &detail],
     )
     .await?;
-    // A removed region also needs a backfill: copies pending there under this policy may be
-    // required by another policy.
+    // Removing a region also needs a backfill. The pending copies that this policy queued for the
+    // region are cancelled, and the scan queues again those that another policy requires.
     let names = |policy: &Policy| -> BTreeSet<Region> {
         let regions = policy.regions.iter();
         regions.map(|named| named.region.clone()).collect()
@@ -85,8 +85,9 @@ pub async fn delete_policy(tx: &mut Tx<'_>, name: &str) -> Result<PolicyUse> {
     if let Some(row) = bucket {
         return Ok(PolicyUse::Bucket(row.text(0)?));
     }
-    // In LIKE, `_` matches any one character, so it covers whatever a class has in place of `-`. A
-    // false match on other text of an upload is safe: it only prevents the deletion.
+    // A storage class such as `STANDARD_IA` maps to the policy `standard-ia`. In LIKE, `_` matches
+    // any one character, so the pattern matches both spellings. A false match on other text of an
+    // upload is safe: it only prevents the deletion.
     let class = format!("%\"storage_class\":\"{}\"%", name.replace('-', "_"));
     let upload = tx
         .fetch_one(

@@ -1,7 +1,7 @@
 //! Quota reservations: the uncommitted bytes and objects of all open transactions of one process.
 //!
-//! A transaction can't see these writes in the database, and there may be 64 of them for each
-//! connection.
+//! A transaction can't see other uncommitted writes in the database, and there may be 64 of them on
+//! each connection. Without reservations, they could together exceed a quota by far.
 //!
 //! On PostgreSQL, concurrent writes can share one transaction as the *members* of a *set*.
 
@@ -42,8 +42,8 @@ pub(crate) struct Reservations {
 pub(super) struct Reservation {
     number: u64,
     is_member: bool,
-    /// A transaction waits only for its first reservation, and only for earlier ones, so no two
-    /// wait for each other.
+    /// Whether the write may wait for earlier reservations to be released. That is allowed only for
+    /// a transaction's first reservation, so two transactions never wait for each other.
     pub(super) may_wait: bool,
 }
 
@@ -115,7 +115,9 @@ impl Reservations {
         let entries = receiver.borrow_and_update();
         let (earlier, own) =
             entries.split_at(entries.partition_point(|it| it.number < reservation.number));
-        // A transaction outside a set reads its own earlier writes from the database.
+        // Count only the earlier reservations that the caller can't see in the database. A
+        // transaction sees its own earlier writes, but a member of a set does not see those of the
+        // other members.
         let unseen = |it: &&Entry| reservation.is_member || it.transaction != self.transaction;
         let (own, earlier) = (&own[0], earlier.iter().filter(unseen));
         let in_bucket = earlier.clone().filter(|it| it.bucket == own.bucket);

@@ -11,7 +11,8 @@ use crate::handle::{Metadata, run_command};
 /// Operator settings for drives and workers.
 impl Metadata {
     /// Changes a drive's duty to `to` if its current duty is in `from`, and returns whether it was.
-    /// `Removed` is permanent, and reservations on a removed drive can no longer be settled.
+    /// `Removed` is permanent, and a running repair or move that chose a removed drive can no
+    /// longer commit.
     ///
     /// # Errors
     /// `NotFound`.
@@ -38,8 +39,8 @@ impl Metadata {
         Ok(was_changed)
     }
 
-    /// Deletes the records of strays and reservations on a removed drive, whose files can no longer
-    /// be deleted.
+    /// Deletes the records of a removed drive's unused fragments (strays) and reservations, whose
+    /// files can no longer be deleted.
     ///
     /// # Errors
     /// `Unavailable`, `Database`. Some records may remain, and the call is safe to repeat.

@@ -6,8 +6,8 @@ use holdfast_types::{Drive, DriveClass, DriveId};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Tx, values};
 
-/// Records the state of drives. The class is set only for new drives, because the caller's view of
-/// the others may be out of date.
+/// Records the state of drives. The class (the operator's name for a kind of drive, such as `ssd`)
+/// is set only for new drives, because the caller's view of the others may be out of date.
 pub(crate) async fn upsert_drives(tx: &mut Tx<'_>, drives: Vec<Drive>) -> Result<()> {
     let mut drives: Vec<&Drive> = drives.iter().collect();
     drives.sort_by_key(|drive| drive.id);

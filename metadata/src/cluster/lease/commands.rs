@@ -50,8 +50,8 @@ impl Apply for TakeLease {
             values![&self.name, &self.holder, &self.holder_name],
         )
         .await?;
-        // Renewing, ending and raising a lease lock only the row. Lock the row too, so that none of
-        // them runs between this read and the update.
+        // The commands that renew, end or raise a lease don't take its advisory lock, and only lock
+        // its row. So take both locks, so that none of them runs between this read and the update.
         let locked = Statement::new(concat!(lease_row!(), " FOR UPDATE"), values![&self.name]);
         let row = locks::fetch_under(tx, Lock::lease(&self.name).exclusive(), locked).await?;
         let locked = read_lease(&row.ok_or(MetadataError::NotFound("lease"))?, 0)?;
@@ -84,9 +84,10 @@ impl Apply for TakeLease {
 impl TakeLease {
     /// Returns whether the lease has expired or already belongs to this process.
     ///
-    /// No lease lasts longer than one term. A longer lease was renewed before the database's clock
-    /// went back, and its holder may be dead, so it counts as expired. The bound is two terms
-    /// because a new leader's clock may be slightly behind.
+    /// A lease is never granted for longer than one term. If it ends much later than that, it was
+    /// renewed before the database's clock went back. Its holder may be dead, so it counts as
+    /// expired. The bound is two terms and not one, because the clock may be slightly behind after
+    /// a database failover.
     fn may_take(&self, lease: &LeaseRow, now_ms: u64) -> bool {
         let longest_ms = now_ms.saturating_add(self.term_ms.saturating_mul(2));
         !(now_ms + 1..=longest_ms).contains(&lease.until_ms) || lease.holder == self.holder

@@ -32,8 +32,8 @@ impl Metadata {
         }
     }
 
-    /// Returns the generation of this handle's lease, which accompanies operations outside the
-    /// metadata. Returns `None` for a handle without a lease.
+    /// Returns the generation of this handle's lease. Requests to drives carry it, so that a drive
+    /// can refuse a former holder. Returns `None` for a handle without a lease.
     ///
     /// # Errors
     /// `LeaseLost`.

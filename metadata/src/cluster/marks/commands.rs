@@ -35,9 +35,9 @@ pub async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Issues the next counters of some drives, and records which drives are behind. Returns
-/// whether each request was granted. A counter may be written to its drive only if it was
-/// granted.
+/// Issues the next counters of some drives. Also records which drives are *behind*: they have a
+/// lower counter than they acknowledged, so they were rolled back. Returns whether each request was
+/// granted. A counter may be written to its drive only if it was granted.
 #[command]
 pub async fn issue_marks(
     tx: &mut Tx<'_>,
@@ -61,7 +61,8 @@ pub async fn issue_marks(
         .collect())
 }
 
-/// The condition of every statement of [`change_if_held`].
+/// Whether this database still has the expected epoch, and the drives still belong to it. Every
+/// statement for [`change_if_held`] includes this condition.
 macro_rules! is_held {
     () => {
         "EXISTS (SELECT 1 FROM meta WHERE name = $2 AND meta.value = $3)"
@@ -84,8 +85,8 @@ fn listed_request(request: &MarkRequest, now_ms: u64) -> (String, u64, u64, u64,
         request.record.issued,
         request.record.acknowledged,
         request.next_counter().min(MAX_COUNTER),
-        // Lower the acknowledged counter to the drive's value. Otherwise an unwritable drive would
-        // be found behind again in every round.
+        // Lower the acknowledged counter to the drive's value. Otherwise a rolled-back drive that
+        // can't store the new counter would be reported as rolled back again in every round.
         request.record.acknowledged.min(request.counter),
         now_ms,
         request.is_behind().into(),
@@ -138,8 +139,9 @@ pub async fn acknowledge_marks(
     Ok(())
 }
 
-/// Enters the reconcile state if `mark` belongs to this epoch and was never issued. Returns
-/// whether the state was entered.
+/// Enters the reconcile state if a drive's `mark` has this epoch and a counter that this database
+/// has no record of issuing. That shows that the database was rolled back. Returns whether the
+/// state was entered.
 #[command]
 pub async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
     let Mark { epoch, counter } = mark;
@@ -166,8 +168,9 @@ pub(crate) async fn note_lost_commits(tx: &mut Tx<'_>) -> Result<()> {
     await_reconcile(tx).await
 }
 
-/// Ends a claim: starts a new epoch with the `granted` number, or refuses the claim if that is
-/// `None`. Returns whether the claim was still current.
+/// Decides whether a restored database gets the drives. With `granted`, it does, and a new epoch
+/// with that number starts. With `None`, the claim is refused. Returns false, without a change, if
+/// the epoch or the claim has changed since the caller read them.
 pub(crate) async fn decide_claim(
     tx: &mut Tx<'_>,
     epoch: Epoch,
@@ -194,8 +197,8 @@ pub async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
     await_reconcile(tx).await
 }
 
-/// Records that a drive, which has been behind since `behind_since_ms`, was compared with the
-/// placements.
+/// Records that the files of a rolled-back drive were compared with the metadata. Does nothing if
+/// another rollback was detected after `behind_since_ms`.
 #[command]
 pub async fn note_compared(tx: &mut Tx<'_>, drive: DriveId, behind_since_ms: u64) -> Result<()> {
     tx.execute(

@@ -18,7 +18,9 @@ impl Metadata {
     /// The epoch and the records of all drives; `None` before [`Metadata::name_epoch`].
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
-        // Only a query that begins after the promotion was detected may clear the flag.
+        // The flag says that an asynchronous PostgreSQL standby was promoted, which may have lost
+        // commits. Read it before the query. It is cleared only if it was already set then, because
+        // only such a query is sure to see the hold that the promotion caused.
         let found = self.found_promoted().filter(|it| it.load(Ordering::SeqCst));
         let records = run_query!(self.reader, queries::records())?;
         *self.inner.hold.write() = records.as_ref().and_then(|it| it.hold);

@@ -1,4 +1,4 @@
-//! Master keys, identified by name, and the data keys that they wrap.
+//! Master keys, identified by name, and the blobs' data keys that they *wrap* (encrypt).
 //!
 //! Publishing a blob whose data key is wrapped takes the master key's shared lock and requires that
 //! the key is not retired. Retiring a master key takes the lock exclusively and requires that the

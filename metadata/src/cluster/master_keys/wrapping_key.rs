@@ -1,5 +1,5 @@
-//! Chooses the master key that wraps new data keys. One choice applies to all processes of a
-//! cluster.
+//! Chooses the master key that wraps (encrypts) the data keys of new blobs. One choice applies to
+//! all processes of a cluster.
 //!
 //! An operator distributes the keys to each gateway and worker, so at first only some processes
 //! have a new key. A key wraps nothing until every process that may serve has reported having it.
@@ -18,8 +18,9 @@ use crate::sql::{Reads, Row, Statement, Tx, values};
 /// The setting that stores the wrapping key's name.
 const SETTING: &str = "wrapping_master_key";
 
-/// A setting that exists once gateways and workers have run with different master keys. A stopped
-/// process leaves no row, so only this setting shows that a process without the key may come back.
+/// A setting that is created when gateways and workers are seen running with different master keys.
+/// A process that stops removes its row from `processes`. Only this setting then shows that a
+/// process without the key may start again.
 const UNSHARED: &str = "master_key_unshared";
 
 /// Whether processes have run with different master keys since [`confirm_shared`].
@@ -155,7 +156,8 @@ fn choose<'k>(before: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k st
         .iter()
         .map(|keys| keys.iter().map(String::as_str).find(|key| all_have(key)));
     match newest.next().flatten() {
-        // The processes may list their keys in different orders.
+        // The processes may list their keys in different orders. Change the key only if all agree
+        // on which shared key is the newest.
         Some(key) if newest.all(|other| other == Some(key)) => Some(key),
         _ => before,
     }
@@ -164,8 +166,8 @@ fn choose<'k>(before: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k st
 struct KnownKey {
     name: String,
     is_retired: bool,
-    /// Whether it wraps a data key, or a secret other than that of the root key, which every
-    /// process is given.
+    /// Whether it encrypts a data key, or the secret of an access key. The root key's secret does
+    /// not count, because every process has that in its configuration.
     wraps: bool,
 }
 

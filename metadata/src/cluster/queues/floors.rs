@@ -27,8 +27,8 @@ pub(crate) use history;
 /// The floors return to 0 this often, in case an operator has changed a queue or its sequence.
 const LIFETIME: Duration = Duration::from_secs(600);
 
-/// The columns of an [`Observation`]. `age` counts from the next unused transaction id, which is
-/// read after the sequences.
+/// The columns of an [`Observation`]. The expression with `age` yields the next unused transaction
+/// id. It is evaluated after the sequences, as `SequenceValues` requires.
 pub(super) const COLUMNS: &str = concat!(
     "\
     (SELECT MIN(transaction_id) FROM changes WHERE transaction_id >= changes_floor), \
@@ -55,8 +55,8 @@ pub(crate) struct Floors {
     pub(crate) history: i64,
 }
 
-/// The last values of the sequences. Only transactions below `next_transaction` have drawn values
-/// up to these.
+/// The last values of the two PostgreSQL sequences at one poll. Every transaction that has taken a
+/// value up to these has an id below `next_transaction`.
 #[derive(Debug, Clone, Copy, Default)]
 struct SequenceValues {
     changed_blobs: u64,

@@ -18,9 +18,12 @@ pub struct OldestTransaction {
     pub later_transactions: u64,
 }
 
-/// Returns the oldest session. A transaction id retains rows from any database, but a snapshot only
-/// from this database or from a standby. VACUUM retains none. Later snapshots appear as old as the
-/// oldest running transaction id, so that transaction wins a tie.
+/// Returns the session that retains the oldest rows.
+///
+/// A session with a transaction id retains rows whichever database it uses. A session with only a
+/// snapshot does so only if it uses this database, or serves a standby. VACUUM retains none. A
+/// snapshot appears as old as the oldest transaction that was running when it was taken. In a tie,
+/// that transaction is the cause, so it is returned.
 pub(crate) async fn oldest(tx: &mut Tx<'_>) -> Result<Option<OldestTransaction>> {
     let sql = "SELECT CAST(pid AS BIGINT), CAST(usename AS TEXT), COALESCE(application_name, ''), \
         CAST(abs(date_part('epoch', clock_timestamp() - xact_start)) * 1000 AS BIGINT), \

@@ -1,9 +1,10 @@
-//! Tracks where scans start in the time-ordered queues while an old snapshot retains their deleted
-//! rows.
+//! Lets scans of the time-ordered queues skip their deleted rows. PostgreSQL keeps those rows while
+//! an old snapshot is open, as during `pg_dump`. A *time floor* is the time at which a scan of such
+//! a queue starts.
 //!
-//! Unlike with the [`floors`](super::floors), a row can be inserted below a time floor. Time floors
-//! are therefore 0 unless an old snapshot is open, and are reset to 0 every minute. Such a row is
-//! delayed by at most that minute.
+//! Unlike with the [`floors`](super::floors), a new row can be inserted below a time floor, where
+//! scans would miss it. Time floors are therefore 0 unless an old snapshot is open, and are reset
+//! to 0 every minute. Such a row is delayed by at most that minute.
 
 use crate::error::Result;
 use crate::sql::Row;
@@ -92,7 +93,7 @@ impl TimeFloorTracker {
 
     /// Raises the floor of `owed_copies` after a scan from `floor` found no copy before `first_ms`.
     pub(crate) const fn advance_copies(&mut self, floor: u64, first_ms: u64) {
-        // The floors may have returned to 0 during the scan.
+        // Do nothing if the floors were reset to 0 during the scan.
         if self.since_ms.is_some() && self.floors.owed_copies == floor {
             self.floors.owed_copies = first_ms.saturating_sub(COMMIT_MS);
         }

@@ -1,4 +1,4 @@
-//! Settings, policies, keys, drives.
+//! The handle's methods for store-wide settings, storage policies, access keys and drives.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Metadata {
         run_command!(self, change_iam(expected, changes, secrets))
     }
 
-    /// Makes `key` the root key, which is the only key with its description, and records the
+    /// Makes `key` the root key, in place of any other key with the same description. Records the
     /// fingerprint of the key that it replaces.
     ///
     /// Returns false, without a change, if `key` is itself a former root key. Such a key is

@@ -10,13 +10,13 @@ use crate::model::{BucketSpace, CountedBytes};
 /// Number of versions that one statement reads.
 const PAGE_ROWS: u64 = 10_000;
 
-/// A statement counts as at least this many rows, which also limits the round trips for many small
-/// buckets.
+/// Each statement is charged at least this many rows against the caller's limit. That limits the
+/// number of round trips if there are many small buckets.
 const STATEMENT_ROWS: u64 = 1000;
 
 impl Metadata {
-    /// The noncurrent versions of these buckets, taken in their order. Stops after about `limit`
-    /// versions of any kind.
+    /// Sums the bytes of noncurrent versions in each of these buckets, in the given order. Stops
+    /// after reading about `limit` versions, current or not.
     #[boxed]
     pub async fn noncurrent_bytes(
         &self,

@@ -63,7 +63,7 @@ pub(crate) async fn version_page(
     }))
 }
 
-/// The overwritten versions that wait for a region. Stops after `limit`.
+/// Sums the bytes of the fallbacks in each bucket. Stops after `limit` fallbacks.
 #[query]
 pub async fn fallback_bytes(tx: &mut Tx<'_>, limit: u64) -> Result<CountedBytes> {
     let sql = "SELECT COALESCE(name, ''), CAST(SUM(size) AS BIGINT), COUNT(*) \
@@ -80,7 +80,7 @@ pub async fn fallback_bytes(tx: &mut Tx<'_>, limit: u64) -> Result<CountedBytes>
     })
 }
 
-/// Returns whether a bucket has overwritten versions that wait for a region.
+/// Returns whether a bucket has fallbacks.
 #[query]
 pub async fn has_fallbacks(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     let sql =

@@ -10,8 +10,9 @@ use crate::sql::{Tx, values};
 /// Like `totals`, with each queue counted up to `limit`. One statement reads all counts, so they
 /// are consistent.
 ///
-/// Reads at most `limit + 1` entries of each queue. A blob that a copy still uses can be in the
-/// garbage queue. It adds no bytes, because the sweep will keep it.
+/// Reads at most `limit + 1` entries of each queue. A deleted object's blob is in the garbage queue
+/// even if another object still shares it. Such a blob adds no bytes, because it will not be
+/// deleted.
 #[query]
 pub async fn totals_up_to(tx: &mut Tx<'_>, limit: u64) -> Result<Totals> {
     // With `state = 'open'` and no statistics, PostgreSQL would read and sort all open uploads.
@@ -60,7 +61,9 @@ pub async fn totals_up_to(tx: &mut Tx<'_>, limit: u64) -> Result<Totals> {
     Ok(totals)
 }
 
-/// Uses the placement index's number of debts if that is at least as high. The index lags slightly.
+/// Replaces a count of pending repairs (debts) that hit the limit with the total from the placement
+/// index, which keeps counters. The index lags slightly, so its total is used only if it is at
+/// least as high.
 async fn add_indexed_debts(tx: &mut Tx<'_>, limit: u64, totals: &mut Totals) -> Result<()> {
     let sql = "SELECT CAST(COALESCE(SUM(blobs), 0) AS BIGINT), CAST(COALESCE(SUM(blobs * debts), 0) AS BIGINT), \
                COUNT(*), (SELECT COUNT(*) FROM placement_index WHERE backfill_after IS NULL) \

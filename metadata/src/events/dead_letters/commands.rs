@@ -206,6 +206,6 @@ pub async fn settle_dead_letter(
     Ok(())
 }
 
-/// Number of letters that one command changes. With the longest keys, that takes a few megabytes of
-/// the journal.
+/// Number of letters that one command changes. With the longest keys, one command then adds a few
+/// megabytes to the metadata's backup journal.
 const PAGE: usize = 500;

@@ -9,8 +9,9 @@ use crate::handle::Metadata;
 
 /// Dead letters.
 impl Metadata {
-    /// Schedules letters to be posted again, and returns their number. `These` applies atomically.
-    /// All letters are processed page by page, so a failure may leave only some of them scheduled.
+    /// Schedules letters to be posted again, and returns their number. `Letters::These` is applied
+    /// in one transaction. `Letters::After` is applied page by page, so a failure may leave only
+    /// some of them scheduled.
     ///
     /// # Errors
     /// `NotFound` if one of `These` does not exist.

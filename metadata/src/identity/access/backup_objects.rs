@@ -1,8 +1,9 @@
-//! Tracks which objects are metadata backups.
+//! Tracks which objects are metadata backups. Such an object contains the secrets of access keys,
+//! so access to it is restricted.
 //!
-//! The rows of `backups` name these objects. A backup's object outlives its row, and the secrets in
-//! it stay valid. When the row is deleted, the object's key is therefore kept as a bucket setting.
-//! All default names share one such setting.
+//! The rows of `backups` name these objects. When a backup's row is deleted, its object may remain,
+//! and the secrets in it are still valid. The object's key is therefore kept as a bucket setting.
+//! All backups with a default name share one such setting, which holds their common prefix.
 
 use uuid::Uuid;
 

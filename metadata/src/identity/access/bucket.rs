@@ -40,7 +40,8 @@ pub(crate) use access_setting_names;
 /// stays in force.
 const DELETED_WITHOUT_EFFECT: &str = "\"deleted\"";
 
-/// A setting as it is reported, and as it is in force.
+/// A setting's two values: the one that S3's Get request returns (`None` if it was deleted), and
+/// the one that is enforced.
 pub(crate) struct Effective<T> {
     pub(crate) reported: Option<T>,
     pub(crate) in_force: T,

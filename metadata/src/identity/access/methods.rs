@@ -1,4 +1,5 @@
-//! Loads the context of a request, and changes the access settings of buckets and objects.
+//! Loads the *context* of a request (the caller with its policies, and the bucket with its
+//! settings), and changes the access settings of buckets and objects.
 
 use std::sync::Arc;
 
@@ -55,9 +56,10 @@ impl Metadata {
         run_query!(self.reader(Lookup), query::user_identity(user_id, parsed))
     }
 
-    /// Returns the user or role that saved a rule of `bucket`, with its current policies. If it has
-    /// none, its former Deny statements are used. Returns `None` for the account, and for an author
-    /// that an older release deleted.
+    /// Returns the user or role that saved a replication or notification rule of `bucket`, with its
+    /// current policies. If it has no policies any more, or was deleted, its former Deny statements
+    /// are used. Returns `None` if the account itself saved the rule, or if an older release
+    /// deleted the author without keeping those statements.
     #[boxed]
     pub async fn rule_author(
         &self,
@@ -97,7 +99,8 @@ impl Metadata {
     }
 }
 
-/// The context, if all its parts are cached and belong to one generation.
+/// Returns the context if its caller and its bucket are both cached, and were read from the same
+/// state of the metadata (the same `Generation`).
 fn cached_context(
     cache: &SettingsCache,
     access_key: Option<&str>,

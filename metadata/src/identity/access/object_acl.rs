@@ -34,7 +34,7 @@ impl Apply for SetObjectAcl {
         let bucket = buckets::commands::lock_by_id(tx, self.bucket).await?;
         let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
         // The bucket owner's private ACL is in force even while ACLs are disabled, so it needs no
-        // check. Setting it clears suspended grants.
+        // check. Setting it removes any grants that are stored but ignored while ACLs are disabled.
         if self.access.owner.id != bucket.owner || !self.access.acl.is_private(bucket.owner) {
             bucket::check_object_acl(tx, self.bucket, &self.access.acl).await?;
         }
@@ -63,8 +63,9 @@ impl Apply for SetObjectAcl {
     }
 }
 
-/// Returns the owner and ACL for a restored object, without the grants that its `later` state
-/// lacks. `None` means private to the bucket's owner.
+/// Returns the owner and ACL for an object that is restored from a snapshot. Grants that were
+/// revoked since, so that the object's `later` state lacks them, are left out. `None` means private
+/// to the bucket's owner.
 pub(crate) fn common_access(
     old: Option<&ObjectAccess>,
     later: Option<&ObjectAccess>,

@@ -1,5 +1,6 @@
-//! Chooses the tags of a restored object, so that they grant no access that its earlier or its
-//! later tags deny.
+//! Chooses the tags of an object that is restored from a snapshot. Access policies can test tags,
+//! so restoring the old tags could bring back access that was revoked since. The chosen tags grant
+//! only the access that both the old and the later tags grant.
 //!
 //! Both the presence and the absence of a tag can grant access, so the choice depends on the
 //! policies. A tag that no policy tests is restored unchanged.
@@ -23,20 +24,21 @@ pub(crate) struct TagTests(BTreeMap<String, Vec<TagTest>>);
 
 #[derive(Debug, PartialEq)]
 enum TagTest {
-    /// The tag is part of a pattern, so its effect depends on the request.
+    /// The tag is used as a policy variable (`${...}`), so its effect depends on the request.
     Variable,
     Condition {
         name: String,
         is_deny: bool,
-        /// A Deny with only this condition.
+        /// A policy that denies everything under this one condition. Evaluating it shows whether
+        /// the condition holds for given tags.
         probe: AccessPolicy,
         has_variable: bool,
     },
 }
 
 impl TagTests {
-    /// Collects the tag tests of all IAM policies and key limits, and of the policies that apply to
-    /// `bucket`.
+    /// Collects the tag tests of all IAM policies, of the policies that limit access keys, and of
+    /// the policies that apply to `bucket`.
     pub(crate) async fn read(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Self> {
         let sql = "SELECT document FROM (SELECT document FROM iam_inline_policies \
                    UNION ALL SELECT document FROM iam_policy_versions \
@@ -63,7 +65,7 @@ impl TagTests {
             let name = rest.split(['}', ',']).next().unwrap_or_default();
             self.push(name.trim(), TagTest::Variable);
         }
-        // A key's limit has a prefix before its policy.
+        // The stored policy of an access key may have a prefix before its JSON.
         let document = &text[text.find('{').unwrap_or(0)..];
         self.visit(&serde_json::from_str(document).unwrap_or_default());
     }
@@ -141,8 +143,8 @@ impl TagTests {
 }
 
 impl TagTest {
-    /// Whether an Allow's condition holds, or a Deny's does not. `None` if that depends on the
-    /// request.
+    /// Whether this test lets a request through with these tags: an Allow's condition holds, or a
+    /// Deny's does not. `None` if that depends on the request.
     fn permits(&self, tags: &Tags) -> Option<bool> {
         let Self::Condition {
             name,
@@ -153,7 +155,8 @@ impl TagTest {
         else {
             return None;
         };
-        // Only a Deny sees tags whose names differ in letter case.
+        // As in the evaluation of requests, a Deny matches a tag's name in any letter case, and an
+        // Allow only the exact name.
         let seen = Vec::from_iter(tags.iter().filter(|it| *is_deny || it.0 == name));
         if *has_variable && !seen.is_empty() {
             return None;

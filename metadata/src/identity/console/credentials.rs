@@ -1,8 +1,8 @@
 //! The console's sign-ins and links that belong to permanent keys. They are listed and revoked
 //! together with sessions.
 //!
-//! Sign-ins and links of temporary credentials need no handling here. They end with their session,
-//! which cannot be revived.
+//! Sign-ins and links of temporary credentials need no handling here. They stop working when those
+//! credentials end, and ended credentials never become valid again.
 
 use holdfast_metadata_macros::query;
 use serde::Deserialize;
@@ -14,8 +14,8 @@ use crate::identity::console::{RecordKind, SESSION_SECONDS, SIGN_IN_LINK_MINUTES
 use crate::identity::keys::key_is_enabled;
 use crate::sql::{Row, Tx, values};
 
-/// Sorted by name, for paging. Sessions must also be deleted before share links, because they
-/// create those.
+/// The kinds of credentials, sorted by name for paging. Revocation deletes them in this order too.
+/// Sessions must go before share links, or a session could create a new link in between.
 const KINDS: [RecordKind; 3] = [
     RecordKind::Session,
     RecordKind::Share,
@@ -25,8 +25,9 @@ const KINDS: [RecordKind; 3] = [
 /// A sign-in, share link or sign-in link, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleCredential {
-    /// `KIND:ID`, which selects it in place of an access key. It sorts after the keys of all
-    /// sessions.
+    /// `KIND:ID`. An operator can give this name in place of an access key to revoke the
+    /// credential. It sorts after the access keys of all temporary credentials, so both can be
+    /// paged as one list.
     pub name: String,
     /// Its kind.
     pub kind: RecordKind,
@@ -58,7 +59,8 @@ macro_rules! selected {
 
 /// Ends a key's sign-ins, links and folder deletions.
 pub(crate) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
-    // `!` is the character after the space.
+    // `owner` is the access key. In rows of older releases, a space and a fingerprint follow it.
+    // The range covers both forms, because `!` is the character after the space.
     let sql = "DELETE FROM console_records WHERE kind = $1 AND owner >= $2 AND owner < $3";
     let end = format!("{access_key}!");
     for kind in KINDS.into_iter().chain([RecordKind::Job]) {
@@ -121,7 +123,8 @@ pub async fn console_credentials(
         if !selects_keys(filter) || kind.as_str() < after_kind || left == 0 {
             continue;
         }
-        // A name contains only a prefix of its record's id.
+        // The cursor has only the first 32 characters of an id. Appending `~` makes it sort after
+        // the whole id.
         let from = if kind.as_str() == after_kind {
             format!("{after_id}~")
         } else {

@@ -18,28 +18,31 @@ use tokio::time::{Instant, timeout};
 use crate::error::{MetadataError, Result};
 use crate::identity::{BucketContext, Caller, Context, Generation};
 
-/// How long after a confirmation [`CacheUse::Recent`] takes cached contexts.
+/// [`CacheUse::Recent`] accepts cached contexts only if their generation was confirmed within this
+/// time.
 pub(crate) const RECENT: Duration = Duration::from_millis(250);
 
 /// Maximum number of cached callers, and of cached buckets. Each may hold tens of kilobytes of
 /// policies.
 const MAX_ENTRIES: usize = 1024;
 
-/// Maximum wait for a turn to load. The request then joins the queue for a connection, where an
-/// overload is detected.
+/// Maximum wait for a permit to load a context. After that the request loads without one, and waits
+/// for a database connection like any other. That queue is where an overload is detected.
 const MAX_LOAD_WAIT: Duration = Duration::from_secs(1);
 
 /// Which cached contexts a request may start with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CacheUse {
-    /// Any. The request does nothing before its first statement.
+    /// Any cached context. This suits a request that has no effect before its first statement
+    /// checks the context.
     Any,
-    /// Only those confirmed in the last 250 ms. The request writes bytes to drives before its first
-    /// statement, and commands that change how bytes are written wait that long before they return.
+    /// Only those confirmed in the last 250 ms. This is for a request that writes bytes to drives
+    /// before its first statement. A command that changes how bytes are written (such as a bucket's
+    /// encryption) waits 250 ms before it returns, so no later request writes with the old setting.
     Recent,
 }
 
-/// The existing callers and buckets of one generation.
+/// Caches the callers and buckets of one generation. Names that do not exist are not cached.
 pub(crate) struct ContextCache {
     entries: RwLock<Option<Entries>>,
     loads: Semaphore,
@@ -90,7 +93,8 @@ impl ContextCache {
                 same.confirmed = same.confirmed.max(sent);
                 add(same);
             }
-            // Generations have no order, and responses may overtake each other.
+            // Generations have no order, and responses may arrive out of order. Keep the generation
+            // that was seen by the statement sent later.
             Some(other) if other.confirmed > sent => {}
             outdated => add(outdated.insert(Entries {
                 generation,

@@ -1,5 +1,6 @@
-//! Reads a request's context in one statement, and so from one state. A fork of a bucket needs a
-//! second one for the policies of its base buckets.
+//! Reads a request's context in one statement, and so from one state. A fork (a writable clone of
+//! another bucket) needs a second statement, for the policies of the buckets that it was cloned
+//! from.
 //!
 //! A request's *context* is everything needed to authorize it: the caller with its policies, and
 //! the bucket with its settings. The *generation* is a token that every change of those replaces. A
@@ -39,7 +40,8 @@ const PART_COLUMNS: usize = 6;
 
 /// Builds the context statement. `$caller` uses $1 to select at most one row, with the same columns
 /// as in [`BY_KEY`]. $2 is the bucket's name, and $3 is the prefix of the `place` of backups in
-/// that bucket. A NULL account means the first account. `$more` adds further parts.
+/// that bucket. A NULL account means the built-in first account, whose id is 100000000001. `$more`
+/// adds further parts.
 macro_rules! context {
     ($caller:expr $(, $more:literal)?) => {
         concat!(
@@ -171,8 +173,8 @@ pub(crate) async fn role_identity(
     let (Some(key), Some(account)) = (&parts.key, &parts.account) else {
         return Ok(None);
     };
-    // No client can choose this session name, so the identity is never mistaken for the caller's
-    // own.
+    // `*` is not a valid session name, so this identity is never mistaken for a real session of the
+    // role.
     let user = key.json::<IamRole>(3)?.user("*");
     Ok(Some(Identity {
         policies: parts.policies(&user, parsed)?,
@@ -297,7 +299,8 @@ impl Parts {
         }
         if let Some(SessionRights::KeyWithin(policy)) = self.session.as_ref().map(|it| &it.rights) {
             let limit = KeyLimit::Policy(parsed.get(policy, PolicyKind::Identity, access_key));
-            // An identity has one limit, and the session's must never replace the key's.
+            // An identity can hold only one limit. If the key has a limit too, treat the session as
+            // unknown, because replacing the key's limit could widen its rights.
             if identity.key_limit.replace(limit).is_some() {
                 return Ok(None);
             }
@@ -389,7 +392,8 @@ impl Parts {
             let document = match (row.optional_text(1)?, builtin::find(&source)) {
                 (Some(text), _) => parsed.get(&text, PolicyKind::Identity, &source),
                 (None, Some(builtin)) => Arc::clone(&builtin.document),
-                // A built-in policy of a newer release, or a lost row. It may have held a Deny.
+                // The policy is unknown: it is a built-in policy of a newer release, or its row was
+                // lost. It may have held a Deny, so deny everything.
                 (None, None) => Arc::new(AccessPolicy::deny_all()),
             };
             policies.push(GrantedPolicy { source, document });

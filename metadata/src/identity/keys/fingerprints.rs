@@ -1,9 +1,10 @@
 //! The stored *fingerprints* (hashes of the secret) of the root key and of former root keys. They
 //! let a process recognise its root key without storing the secret.
 //!
-//! Every row reaches the drives through the journal, so none may hold a fast hash of a secret.
-//! Releases up to 0.23 stored those, and can't compare any other. They are converted when the
-//! upgrade is finished.
+//! The metadata's backup journal copies every row to the data drives. No row may therefore hold a
+//! *fast* hash of a secret, because someone with a drive could guess the secret from it.
+//! Fingerprints are *slow* hashes (Argon2id). Releases up to 0.23 stored fast hashes, and can
+//! compare only those. So they are converted once the last process of such a release has stopped.
 
 use holdfast_sealing::Fingerprint;
 
@@ -29,8 +30,8 @@ pub(crate) async fn stored_form(
     })
 }
 
-/// The fingerprints of former root keys. The row's lock orders processes that start at the same
-/// moment.
+/// Returns the fingerprints of former root keys, and locks their setting. Processes that start at
+/// the same moment therefore set their root keys one after the other.
 pub(crate) async fn lock_retired(tx: &mut Tx<'_>) -> Result<Vec<String>> {
     let sql = "INSERT INTO settings (name, value) VALUES ($1, '[]') \
                ON CONFLICT (name) DO UPDATE SET value = settings.value";
@@ -75,7 +76,8 @@ pub(crate) async fn harden(tx: &mut Tx<'_>) -> Result<()> {
         let sql = "UPDATE access_keys SET root_fingerprint = $2 WHERE root_fingerprint = $1";
         tx.execute(sql, values![&fast, &slow]).await?;
     }
-    // A job may belong to an earlier key with the same name, so it must not be resumed.
+    // Without its fingerprint, a console job (a folder deletion) of an earlier key could pass for a
+    // job of a new key with the same name, and be resumed. So delete such jobs.
     for sql in [
         "DELETE FROM console_records WHERE kind = 'job' AND owner LIKE '% ________________'",
         "UPDATE console_records SET owner = substr(owner, 1, length(owner) - 17) \

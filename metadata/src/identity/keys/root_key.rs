@@ -1,4 +1,8 @@
-//! The root key of the cluster.
+//! Records the cluster's root key, the administrator's access key from the configuration.
+//!
+//! The root key is recognised by its description. When it is replaced, the old key is *retired*:
+//! its row is deleted, and a hash of its secret (a *fingerprint*) is kept. A process that still has
+//! the old key in its configuration therefore can't bring it back.
 
 use std::sync::Arc;
 
@@ -40,7 +44,8 @@ pub(crate) async fn set_root_key(
     let mut exists = false;
     for row in rows {
         let key = &row.key;
-        // Users and other accounts choose the descriptions of their keys.
+        // Check the owner too, because users and other accounts can give their keys any
+        // description.
         let was_root = key.has_root_owner() && key.description == root.description;
         if was_root && is_valid(&row) {
             exists = true;

@@ -32,9 +32,10 @@ impl Metadata {
         self.inner.secrets.own_root.get_or_init(|| root);
     }
 
-    /// Until [`Metadata::set_root_key`] succeeds, accepts requests with the key of
-    /// [`Metadata::use_root_key`], and none with the `recorded` keys or their sessions. For a
-    /// read-only store with one process, before its first request.
+    /// Replaces the root key in this process only, for a read-only store that can't record the new
+    /// key. Until [`Metadata::set_root_key`] succeeds, the key of [`Metadata::use_root_key`] is
+    /// accepted. The `recorded` root keys and their sessions are refused. Call this before the
+    /// first request, and only if the store has one process.
     pub fn replace_root_keys_in_memory(&self, recorded: Vec<String>) {
         *self.inner.secrets.replaced_roots.write() = Some(recorded);
     }
@@ -96,8 +97,9 @@ impl Metadata {
         if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
             return Ok(true);
         }
-        // Wait for a new base image of the journal that this process took. An earlier process may
-        // have stopped before it removed the older files.
+        // The backup journal still has the fast hashes, until a new full copy of the database (an
+        // *image*) replaces its older files. Wait for an image that this process took, because an
+        // earlier process may have stopped before it removed those files.
         let secrets = &self.inner.secrets;
         let since_ms = *secrets.image_wanted_ms.get_or_init(|| self.now_ms());
         if (self.journal_status()).is_some_and(|it| it.image_ms <= Some(since_ms)) {

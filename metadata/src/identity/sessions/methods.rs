@@ -18,7 +18,8 @@ impl Metadata {
     /// `NotFound` if the key or session that it was obtained with has been revoked.
     #[boxed]
     pub async fn create_session(&self, session: SessionRecord, salt: SessionSalt) -> Result<bool> {
-        // The session's key may have no row yet, and would count as revoked.
+        // The root key was replaced only in memory, because the store is read-only. The new key has
+        // no row yet, so the command would wrongly report it as revoked.
         if self.inner.secrets.replaced_roots.read().is_some() {
             let reason = "the store is read-only".to_owned();
             return Err(crate::MetadataError::Unavailable(reason));

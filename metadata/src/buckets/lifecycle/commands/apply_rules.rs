@@ -64,7 +64,8 @@ impl Apply for ApplyToVersion {
         let Some(found) = self.read(tx).await? else {
             return Ok(LifecycleOutcome::Nothing);
         };
-        // When an import ends, the due times of all versions are computed again.
+        // No rule acts while the bucket is being imported. Clearing the due time is safe then,
+        // because the end of the import computes all due times again.
         let Some(rules) = rules_of(tx, &bucket)
             .await?
             .filter(|_| !bucket.mode.is_importing())
@@ -237,8 +238,9 @@ impl ApplyToVersion {
 }
 
 async fn put_marker(tx: &mut Tx<'_>, writing: Writing<'_>, current: &Existing) -> Result<()> {
-    // Record the provenance only in buckets that can have replicas, because older releases may
-    // share the other buckets.
+    // Mark this as a lifecycle marker, which is not replicated, only if the bucket sends or
+    // receives replicas. Other buckets may still be served by older releases, which don't know that
+    // mark.
     let is_linked = writing.bucket.mode.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
         provenance: is_linked.then_some(Provenance::Lifecycle),
