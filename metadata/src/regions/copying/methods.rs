@@ -5,7 +5,7 @@
 //! worker reads the queues, reserves drives (`begin_copies`), writes the fragments, and records
 //! where they are (`settle_copies`). See [`crate::regions`].
 //!
-//! Queries start reading a queue at its *floor*, a time before which it has no rows. This spares
+//! Queries read a queue from its *floor*, a time just before its oldest known row. This spares
 //! PostgreSQL from scanning the deleted rows at the front of the index.
 
 use holdfast_macros::boxed;

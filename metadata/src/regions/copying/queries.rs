@@ -1,10 +1,10 @@
 //! Queries for a region's copy worker. See [`crate::regions::copying`].
 //!
 //! An *owed* copy is a row of `owed_copies`: a blob that still has to be copied to a region. Each
-//! bucket has one queue per priority (the column `turn`). A queue's *floor* is a position below
-//! which it has no live rows, so that PostgreSQL need not scan its deleted rows. A *packed*
-//! placement lists its drives by their 4-byte numbers, as stored in its row. A *safe point* is the
-//! newest snapshot of a bucket whose objects have all reached a region.
+//! bucket has one queue per priority (the column `turn`). A queue's *floor* is a time just before
+//! its oldest known row. Scans start there, so that PostgreSQL need not scan its deleted rows. A
+//! *packed* placement lists its drives by their 4-byte numbers, as stored in its row. A *safe
+//! point* is the newest snapshot of a bucket whose objects have all reached a region.
 
 use std::collections::BTreeSet;
 
