@@ -1,7 +1,8 @@
 //! The configuration of the background workers.
 //!
 //! There are few settings, because a constant with a reason is better than an option. The grace
-//! period for deleted data is one, because tests need it short and some operators want it longer.
+//! period for deleted data is configurable, because tests need it short and some operators want it
+//! longer.
 
 use holdfast_metadata::repair::samples::{SampleRule, Share};
 use serde::{Deserialize, Serialize};
@@ -15,9 +16,9 @@ pub struct WorkerConfig {
     pub garbage_grace_seconds: u64,
     /// How often the placements are compared with the files on the drives.
     pub inventory_period_seconds: u64,
-    /// Minimum age of a blob's id before its fragments count as orphans if the metadata does not
-    /// know them. A value below the longest request's duration is for tests only, because a slow
-    /// write would fail.
+    /// A fragment that the metadata does not know counts as an orphan only when its blob's id is
+    /// this old, because a younger one may belong to a running write. A value below the longest
+    /// request's duration is for tests only, because a slow write would fail.
     pub unknown_age_seconds: u64,
     /// How long an orphan is kept before it is deleted.
     pub quarantine_seconds: u64,

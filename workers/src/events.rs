@@ -15,9 +15,9 @@
 //! - [`status`] is the status that an operator sees.
 //!
 //! One process at a time delivers, under a lease. The database rejects the writes of a former
-//! holder, but a webhook can't. A post therefore starts only while the lease is valid by this
-//! process's own clock. A post that was running when the process froze may arrive twice, as after a
-//! crash. The cursor is a row, so a former holder can't move it.
+//! holder, but a webhook's target can't reject its posts. A post therefore starts only while the
+//! lease is valid by this process's own clock. A post that was running when the process froze may
+//! arrive twice, as after a crash. The cursor is in the database, so a former holder can't move it.
 
 mod delivery;
 mod event;

@@ -1,9 +1,9 @@
 //! The worker that copies blobs from other regions into its own. A write records a *pending copy*
 //! for each region that lacks its blob: see [`holdfast_metadata::regions`].
 //!
-//! The destination region pulls each blob. The bytes that objects use cross the link once and are
-//! encoded at the destination. If the worker is killed at any point, the pending copy remains in
-//! the database, and the fragments already written are deleted later.
+//! The destination region pulls each blob. The blob's data crosses the link once, without parity,
+//! and is erasure-coded at the destination. If the worker is killed at any point, the pending copy
+//! remains in the database, and the fragments already written are deleted later.
 //!
 //! Each source region has its own [lanes](lane) (queues with their own concurrency limits), so a
 //! slow, throttled or offline source delays no other. One worker of the region holds the lease and
@@ -142,7 +142,8 @@ impl Worker for Copier {
             queued.cancel();
             (backfilled, demand_result)
         };
-        // Queueing takes seconds if the database is remote, so keep refilling the lanes meanwhile.
+        // The backfill and the cache take seconds to queue new copies if the database is remote.
+        // Keep starting the copies that are already queued meanwhile.
         let copy = async {
             if was_idle {
                 let _late = tokio::time::timeout(QUEUEING_HEAD_START, queued.cancelled()).await;
@@ -217,7 +218,8 @@ impl fmt::Debug for Copier {
     }
 }
 
-/// How long an idle worker waits for queueing. This saves a second query if the database is nearby.
+/// How long an idle worker waits for the backfill and the cache to queue new copies before it reads
+/// the queues. With a nearby database, this saves reading them a second time.
 const QUEUEING_HEAD_START: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_millis(500);
 

@@ -1,5 +1,6 @@
-//! The two workers for snapshots and forks. Cuts (consistent states of a bucket) have their own
-//! worker, so that a long restore or pruning never delays one.
+//! The two workers for snapshots and forks. A *cut* is a consistent state of a bucket, on which
+//! snapshots are built. Cuts have their own worker, so that a long restore or clean-up never delays
+//! one.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use holdfast_metadata::cluster::queues::Queue;
 
 use crate::worker::{Progress, WorkError, Worker};
 
-/// Takes the cuts of history windows and the snapshots of schedules.
+/// Takes the cuts that are due: those of *history windows*, which let a bucket be restored to any
+/// second, and those of scheduled snapshots.
 pub struct HistoryCuts {
     metadata: Metadata,
     taken: usize,

@@ -69,16 +69,16 @@ pub trait Worker: Send + 'static {
     /// Returns when there may be more work. The future is dropped when the process stops.
     async fn wait(&mut self);
 
-    /// Returns the queue that must have work before another step is useful, or `None` if the worker
-    /// has another reason for a step, such as a running job or a nonzero count. Called every second
-    /// after [`Worker::wait`].
+    /// Returns the database queue that must have work before the worker needs another step. `None`
+    /// means that the worker needs a step anyway, for example to continue a job or to update a
+    /// count that is not zero. Called every second after [`Worker::wait`].
     fn idle_until(&mut self) -> Option<Queue> {
         None
     }
 
     /// Returns the worker's metadata handle, if only one process at a time may run the worker. The
-    /// runner fences the handle with the worker's lease at the start of each term. `None` means
-    /// that all processes may run the worker concurrently.
+    /// runner fences the handle with the worker's lease whenever it acquires that lease. `None`
+    /// means that all processes may run the worker concurrently.
     fn leased(&mut self) -> Option<&mut Metadata>;
 
     /// Returns the name of the worker's lease: its own name, unless several workers share a lease.

@@ -174,7 +174,8 @@ impl Worker for Lifecycle {
     }
 
     fn idle_until(&mut self) -> Option<Queue> {
-        // A shortened day needs shorter pauses than the shared poll has.
+        // When the lifecycle day is shortened for tests, the runner's shared poll of all queues is
+        // too slow, so this worker keeps polling by itself.
         let is_usual = pause(self.metadata.lifecycle_day()) == LONGEST_PAUSE;
         let is_done = self.report.borrow().backlog == LifecycleBacklog::default();
         (is_usual && is_done).then_some(Queue::Lifecycle)
@@ -250,7 +251,7 @@ const CONCURRENT_UPLOADS: usize = 16;
 const WALK_PAGE: usize = 256;
 /// Steps between counts of the backlog. Counting a long backlog costs as much as a few steps.
 const STEPS_BETWEEN_COUNTS: u64 = 64;
-/// Rules act at midnight, so seconds don't matter.
+/// The pause with a normal day length. Rules act at midnight, so a few seconds' delay is harmless.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// The pause when a lifecycle day is shortened to seconds.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(200);

@@ -39,8 +39,8 @@ pub struct MetadataMaintenance {
 }
 
 impl MetadataMaintenance {
-    /// Aborts uploads that were neither completed nor aborted in time, and expires old outcomes of
-    /// completed ones. Also removes, in steps, the remaining rows of large uploads and large
+    /// Aborts uploads that were neither completed nor aborted in time, and deletes the old records
+    /// of completed uploads. Also removes, in steps, the remaining rows of large uploads and large
     /// deleted objects.
     pub fn expire_uploads(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ExpireUploads)
@@ -154,7 +154,8 @@ impl Worker for MetadataMaintenance {
         let pause = match self.kind {
             // These rows expire after days, so a delay of minutes does not matter.
             Kind::ExpireOutcomes => Duration::from_secs(300),
-            // Readers of the index go through the changes since its last update one by one.
+            // Keep the index fresh: its readers must process each change since the last update
+            // individually.
             Kind::IndexPlacements => Duration::from_secs(2),
             // This limits how many usage deltas a total has to sum, and how long a deleted object
             // with too many parts for one step waits to free its space.

@@ -37,7 +37,7 @@ pub(crate) use self::policy::Cutoff;
 pub use self::policy::SweepPolicy;
 use crate::worker::{Progress, WorkError, Worker};
 
-/// The worker that deletes fragments of dead blobs in one region.
+/// The worker that deletes the fragments of dead (unreferenced) blobs in one region.
 pub struct Sweeper {
     metadata: Metadata,
     blobs: Blobs,
@@ -47,6 +47,7 @@ pub struct Sweeper {
     /// Drives that an operator removed. Their fragments can't be deleted and don't need to be.
     removed_drives: BTreeSet<DriveId>,
     swept_blobs: u64,
+    /// Number of blobs whose rows were kept in this round because a drive did not confirm a delete.
     kept_this_round: u64,
     kept_last_round: u64,
     /// Number of rows skipped in this round, because they belong to other regions or a download
@@ -54,8 +55,8 @@ pub struct Sweeper {
     skipped_rows: u64,
     /// Number of rows in the next step.
     batch: usize,
-    /// The batch size for this region's own rows. It shrinks after a failure, because a full batch
-    /// may time out on a slow link.
+    /// The batch size while the pages contain rows of this region. It shrinks after a failure,
+    /// because a full batch may time out on a slow link to the database.
     own_batch: usize,
 }
 
@@ -94,8 +95,8 @@ impl Sweeper {
     ) -> Result<Vec<Garbage>, WorkError> {
         let ours = due.iter().filter(|(_, is_ours)| *is_ours);
         let mut ours: Vec<Garbage> = ours.map(|(row, _)| row.clone()).collect();
-        // The sweep itself checks this too, but a download of 10,000 parts would then cost 10,000
-        // transactions per round.
+        // `begin_sweeps` also spares the blobs of running downloads. Filter them out first anyway,
+        // or a download of 10,000 parts would cost 10,000 transactions per round.
         if let (Some(first), Some(last)) = (ours.first(), ours.last())
             && !cutoff.being_read.is_empty()
         {
@@ -108,7 +109,8 @@ impl Sweeper {
         Ok(ours)
     }
 
-    /// Sweeps the blobs together. A batch with a damaged row is halved until that row fails alone.
+    /// Sweeps the blobs as one batch. If a damaged row makes a batch fail, the batch is halved
+    /// repeatedly, so that the other blobs are still swept.
     async fn sweep_all(
         &mut self,
         blobs: BTreeSet<BlobId>,
@@ -152,7 +154,7 @@ impl Sweeper {
             match outcome {
                 // The blob is still in use. Its due rows were removed.
                 SweepOutcome::Referenced => {}
-                // Only its garbage rows are left.
+                // The blob has no row any more, so only its garbage rows are left to remove.
                 SweepOutcome::Unknown => finished.extend([blob]),
                 SweepOutcome::Dead(placements) => dead.push((blob, placements)),
             }
@@ -258,8 +260,8 @@ impl Worker for Sweeper {
     }
 
     async fn wait(&mut self) {
-        // Kept rows wait for a drive to return, which takes a while. New garbage is already an hour
-        // old, so it is not urgent.
+        // Kept rows wait for a drive to return, which takes a while. Garbage that becomes due
+        // meanwhile has already waited an hour, so a longer pause does no harm.
         let skipped_rows = std::mem::take(&mut self.skipped_rows);
         let pause = if self.kept_last_round > 0 || skipped_rows > MAX_SKIPPED_ROWS {
             PAUSE_WHEN_KEPT
@@ -323,13 +325,13 @@ fn fragments_of(
 /// Rows per step on SQLite, whose single writer can't serve requests during the step's
 /// transactions.
 const BATCH: usize = 64;
-/// Rows per step on PostgreSQL. A step takes about fifteen sequential round trips. The region's
-/// copier takes about eight for the 512 blobs that it has in flight, and must not outpace the
-/// sweep.
+/// Rows per step on PostgreSQL. The sweep must delete at least as fast as blobs are copied into the
+/// region. A step takes about fifteen sequential round trips, and copying 512 blobs takes about
+/// eight, so a step needs twice that many rows.
 const BATCH_ON_POSTGRES: usize = 1024;
 /// A step ends once the database has rejected this many single blobs, because the cause is then
-/// unlikely to be in their rows. Corrupt rows don't count, because they stay at the front of every
-/// step.
+/// probably not in their rows. Rows that this process finds corrupt don't count: they come first in
+/// every step, and would block the rest forever.
 const MAX_REJECTIONS: usize = 4;
 /// Rows per step while skipping other regions' rows, which can be very numerous while a region is
 /// offline.

@@ -1,11 +1,12 @@
 //! Detects that the database or a drive was rolled back, or that two databases use the same drives
 //! (`docs/internals/adr/0014-marks.md`). A *mark* is a counter that both a drive and the database
-//! record. A drive with an outdated mark is *behind*.
+//! record. A drive whose mark is older than the database's record is *behind*: it was rolled back
+//! and may lack fragments.
 //!
 //! Every process runs the [`Marker`], and the workers use it through [`Marks`]. Fragments on a
 //! drive that is behind count as at risk (`healing/census.rs`) until the drive has been compared
-//! with the metadata (`healing/inventory.rs`). The repair passes a drive's mark to the transaction
-//! that allows a delete.
+//! with the metadata (`healing/inventory.rs`). Before the repair deletes a fragment, it passes the
+//! drive's mark to the transaction that authorizes the delete.
 //!
 //! An *epoch* is the period in which one database owns the drives. A restore or take-over begins a
 //! new one.
@@ -80,7 +81,8 @@ impl Marks {
             }));
         }
         let (drive, mark) = select_ok(reads).await?.0;
-        // Read the records after the mark, whose counter was committed before the mark was written.
+        // Read the mark first and the records second. A counter is committed before it is written
+        // to a drive, so only a rolled-back database can lack the counter of this mark.
         let records = self.records().await.map_err(io::Error::other)?;
         let is_known =
             |mark: Mark| records.epoch.may_use(mark.epoch) && !is_ahead(&records, drive, mark);
@@ -109,7 +111,8 @@ impl Marks {
     pub async fn behind_now(&self, drives: Vec<DriveId>) -> Result<Vec<DriveId>, MetadataError> {
         let before = self.records().await?;
         let marks = self.store.read_all(drives.clone()).await;
-        // The marker may have recorded a drive as behind and marked it again between the two reads.
+        // Read the records again. Since the first read, the marker may have recorded a drive as
+        // behind and given it a fresh mark, which would hide the rollback.
         let after = self.records().await?;
         let is_behind = |drive: &DriveId| {
             let acknowledged = before.of(*drive).acknowledged;

@@ -122,9 +122,9 @@ impl NodeWatch {
         self.conflicts = conflicts;
     }
 
-    /// Raises the lease's generation to the highest that the drives know. After a restore, the
-    /// database may issue generations that drives have already seen, and they would refuse deletes
-    /// under those.
+    /// Raises the generation of the lease for moving fragments to the highest that any drive has
+    /// seen. Drives refuse deletes from an older generation, and a restored database would
+    /// otherwise issue such generations again.
     async fn raise_lease_generation(&mut self) -> Result<(), WorkError> {
         let nodes = self.store.nodes().into_iter();
         let seen = nodes.filter_map(|(_, view)| Some(view.ok()?.highest_generation));
@@ -138,7 +138,8 @@ impl NodeWatch {
         Ok(())
     }
 
-    /// Records the findings of the nodes' scrubs as debts. The scrubs continue only after that.
+    /// Records the findings of the nodes' scrubs as debts, and then acknowledges them. A node's
+    /// scrub waits for that acknowledgement.
     async fn record_findings(&mut self) -> Result<(), WorkError> {
         for (node, findings) in self.store.findings().await {
             let debts = findings.iter().map(|bad| Debt {

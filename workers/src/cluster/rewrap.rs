@@ -1,4 +1,5 @@
-//! Rewraps data keys and the secrets of access keys with the current master key.
+//! Rewraps (re-encrypts) the data keys of objects and the secrets of access keys with the current
+//! master key.
 //!
 //! After a rotation, the row of every encrypted blob is visited once, in pages. Object data is not
 //! touched. A row is updated only if it is unchanged since it was read, so requests and other

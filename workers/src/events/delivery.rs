@@ -318,8 +318,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(())
     }
 
-    /// Returns the event for a change, if a rule matches. An event that a Deny blocks becomes a
-    /// dead letter instead.
+    /// Returns the event for a change, if a rule matches. If an access policy denies the event to
+    /// the rule's author, the event becomes a dead letter instead.
     async fn event_of(&mut self, change: &Change) -> Result<Option<Event>, MetadataError> {
         if change.notification == 0 {
             return Ok(None);
@@ -563,7 +563,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
             .log
             .backlog(self.window.read_to(), MAX_COUNTED_ROWS)
             .await?;
-        // After a short page, the only old rows that remain are those behind an open transaction.
+        // If the last read reached the end of the log and old rows still remain, an open
+        // transaction is hiding them from the reader.
         let has_read_all = !self.has_more_rows && self.window.len() < WINDOW;
         let is_old = |at_ms: &u64| self.clock.now_ms().saturating_sub(*at_ms) > BLOCKED_AFTER_MS;
         let blocked_since_ms = backlog.oldest_ms.filter(is_old).filter(|_| has_read_all);
@@ -604,8 +605,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 const MAX_CACHED_RULES: usize = 1000;
 /// Interval between polls of the change log.
 const READ_EVERY: Duration = Duration::from_millis(250);
-/// Interval between saves of the cursor. A crash repeats at most this much of the delivery, plus
-/// the events behind an unfinished one.
+/// Interval between saves of the cursor. After a crash, the events of the last interval are posted
+/// again, and so are all events after the oldest unacknowledged one.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// Interval between saves while nothing was posted. A crash would repeat nothing then, and each
 /// save is a commit.

@@ -34,8 +34,8 @@ pub(super) trait Log: Send + Sync + 'static {
     /// The webhook's number.
     fn number(&self) -> u64;
 
-    /// Returns whether this is certainly the webhook's only delivery, without querying the
-    /// database. Nothing is posted otherwise.
+    /// Returns whether this process certainly still holds the lease, and so is the only one that
+    /// delivers to the webhook. Does not query the database. Nothing is posted otherwise.
     fn may_post(&self) -> bool;
 
     /// Reads the log after a cursor, without gaps. A key's rows are in the order of its changes.
@@ -48,8 +48,9 @@ pub(super) trait Log: Send + Sync + 'static {
     /// Reads the rule set with this number.
     async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError>;
 
-    /// Returns the reason to withhold a change's event, if its rule's author is certainly denied
-    /// listing the key.
+    /// Returns the reason to withhold a change's event: an access policy denies the user who wrote
+    /// the notification rule the right to list the object's key. Returns `None` unless that is
+    /// certain.
     async fn denial(
         &self,
         author: &RuleAuthor,
@@ -98,8 +99,8 @@ pub(super) struct MetadataLog {
     webhook: String,
     number: u64,
     consumer: String,
-    /// A cache of the authors' rights. It is refilled after each page of changes is read, so that a
-    /// Deny applies to every later change.
+    /// A cache of the access rights of the rules' authors. It is cleared for each page of changes,
+    /// so that a new Deny applies to every later change.
     rights: Mutex<HashMap<(BucketId, String), Option<Rights>>>,
 }
 

@@ -87,8 +87,8 @@ pub(super) struct StatusBoard {
 }
 
 impl StatusBoard {
-    /// Returns a new status for a webhook. If its delivery has already failed to start, returns the
-    /// existing status, so that the failure is not reported as new.
+    /// Returns a new status for a webhook. If its delivery has been failing and has never sent an
+    /// event, returns the existing status, so that the same failure is not logged again.
     pub(super) fn cell_for(&self, webhook: &Webhook) -> Arc<StatusCell> {
         let mut board = self.cells.lock();
         let known = board.get(&webhook.name).filter(|status_cell| {

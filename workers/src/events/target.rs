@@ -108,7 +108,7 @@ pub(super) fn classify_reply(reply: Reply) -> PostOutcome {
     }
 }
 
-/// Timeout for one POST, from the name lookup to the response's head.
+/// Timeout for one POST, from the name lookup to the response's headers.
 const POST_DEADLINE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The window of one webhook's events that were read from the log and are not all done. It tracks
-//! which may be posted now, and how far delivery is complete.
+//! The window of one webhook's events from the oldest unfinished one to the last one read from the
+//! change log. It tracks which may be posted now, and how far delivery is complete.
 //!
 //! Events are kept in log order. Events of one key wait for each other, and those of different keys
 //! don't. A finished event stays in the window until all earlier ones are done, because the durable
@@ -55,13 +55,15 @@ pub(super) struct Window {
 #[derive(Debug)]
 struct Held {
     key: KeyName,
-    /// The key's first event and its due time, unless it is in flight.
+    /// The key's first event and its due time. `None` if that event is in flight or the key has no
+    /// event.
     first: Option<(Instant, Slot)>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    /// The cursor of the previous row.
+    /// The log position just before this event. The saved cursor can't pass it until the event is
+    /// done.
     before: ChangeCursor,
     /// The event, until it is done.
     waiting: Option<Waiting>,

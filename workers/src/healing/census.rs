@@ -43,7 +43,8 @@ pub struct Risk {
     pub most_parity: u8,
     /// Blobs whose fragments span too few zones or nodes.
     pub misplaced: Misplaced,
-    /// The drives whose fragments counted as intact, each with the session of its storage node.
+    /// The drives whose fragments counted as intact, each with the *session* of its storage node: a
+    /// number that changes when the node restarts.
     pub relied_on: BTreeMap<DriveId, Option<u64>>,
 }
 
@@ -58,8 +59,9 @@ pub struct Misplaced {
 }
 
 impl Risk {
-    /// Returns whether a drive that the count relied on has since gone offline, been rolled back,
-    /// or had its node restarted, which may hide a rollback. More blobs may be at risk then.
+    /// Returns whether more blobs may be at risk than were counted. That is so if a drive that
+    /// counted as intact has since gone offline or been rolled back. It is also so if the drive's
+    /// node has restarted, because the drive may have been rolled back meanwhile.
     pub fn is_outdated(&self, drives: &[Drive], marks: Option<&Marks>) -> bool {
         let behind = marks.map(|it| it.status().behind).unwrap_or_default();
         drives.iter().any(|drive| {
@@ -95,8 +97,8 @@ impl Risk {
         let certain_spares =
             set.spares(|it| drives.readable.contains(&it) && !drives.behind.contains(&it));
         self.blobs += set.blobs;
-        // A fragment on a rolled-back drive does not count as a spare, but it is not known to be
-        // lost either.
+        // A fragment on a rolled-back drive may or may not exist. It does not count as a spare, but
+        // it must not make the blob count as unreadable either.
         let spares = certain_spares.max(reachable_spares.min(0));
         if set.blobs > 0 {
             self.most_parity = self.most_parity.max(layout.m());
@@ -196,8 +198,8 @@ impl Census {
             .iter()
             .map(|it| (*it, session(*it)))
             .collect();
-        // Compare the drives' rollback counters (marks) now instead of using the last round's
-        // result: a node that has just returned must not count as intact.
+        // Check the drives for a rollback now, instead of using the last background check. A drive
+        // whose node has just returned must not count as intact before it is checked.
         if let Some(marks) = &self.marks {
             let readable = drives.readable.iter().copied().collect();
             drives.behind.extend(marks.behind_now(readable).await?);
@@ -316,9 +318,11 @@ struct Pass {
 struct Drives {
     states: HashMap<DriveId, DriveState>,
     readable: HashSet<DriveId>,
-    /// The readable drives that were rolled back and have not been compared yet.
+    /// The readable drives that were rolled back, and that the inventory has not checked yet.
     behind: HashSet<DriveId>,
+    /// Plans moves into more zones or nodes, among the drives in their current states.
     spread: Option<Spread>,
+    /// The same as if all drives were healthy.
     spread_if_healthy: Option<Spread>,
 }
 

@@ -1,5 +1,5 @@
-//! Makes drives compare their indexes with their folders, so that their listings omit files that
-//! have disappeared.
+//! Makes each drive compare its index of fragments with the files in its folders. A drive answers
+//! listings from the index, so without this check it would still list files that have disappeared.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -72,8 +72,8 @@ impl FileCheck {
     }
 }
 
-/// Maximum failures of a drive in the whole check. They are not reset, because a failure may make
-/// the drive start over.
+/// Maximum failures of a drive in the whole check. A successful step does not reset the count: a
+/// failure may restart the drive's check from the beginning, which could then go on forever.
 const MAX_FAILURES: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of drives that are checked at once. Each takes a connection to its node.

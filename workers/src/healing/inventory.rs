@@ -6,19 +6,21 @@
 //! of fragments.
 //!
 //! A fragment that a placement expects and the drive lacks becomes a debt (a pending repair). A
-//! fragment that no placement expects is examined only when its blob's id is older than any write
-//! can take. If the metadata has never seen the id, it *condemns* the id, so that no write can
-//! commit it later. The fragment is then recorded as a stray (an orphan) and quarantined. The
-//! repair's sweep of strays deletes it much later, after checking everything again.
+//! fragment that no placement expects may belong to a running write. So it is examined only when
+//! the timestamp in its blob's id is older than any write can take. If the metadata has never seen
+//! the id, it *condemns* the id, so that no write can commit it later. The fragment is then
+//! recorded as a stray (an orphan) and quarantined. The repair's sweep of strays deletes it much
+//! later, after checking everything again.
 //!
 //! The two sides are read at different times, so an absence from one list proves nothing. A
 //! fragment that seems missing is requested by name, and the debt is recorded only if the placement
 //! still names the drive. A fragment that seems unknown is checked under its blob's lock. A drive
 //! that is or goes offline is skipped until it is back.
 //!
-//! A cycle begins by having each drive compare its index with its folders (`file_check`), and
-//! continues after a restart (`checkpoint`). A fragment that its placement lacks is adopted
-//! (`adopt`). Drives that were rolled back are compared first (`behind`).
+//! A *cycle* is one complete comparison. It begins by having each drive compare its index with its
+//! folders (`file_check`), and it survives a restart (`checkpoint`). If a missing fragment is found
+//! on another drive, it is *adopted*: its placement is changed to name that drive (`adopt`). Drives
+//! that were rolled back are compared first (`behind`).
 //!
 //! The inventory leaves truncated files to the scrub, and skips a drive that is read-only after a
 //! failed write.
@@ -111,14 +113,16 @@ pub struct Inventory {
     last_report: watch::Sender<InventoryReport>,
     /// When the next cycle begins.
     due: Instant,
-    /// When the folders of all drives must be checked again, even in a repeated cycle.
+    /// When all drives must next check their folders. Until then, a cycle that is repeated early
+    /// checks only the drives that the last cycle missed.
     files_due: Instant,
     /// Whether the next cycle begins early because the last one skipped a drive.
     is_repeat: bool,
     /// `None` until the first step under a lease has loaded it.
     checkpoint: Option<Checkpoint>,
     saved_ms: u64,
-    /// The start and the findings of the pass over the newest blobs, in case it must be repeated.
+    /// The first blob and the findings of the short pass over the newest blobs that follows a
+    /// restart. They are kept in case that pass must be repeated.
     recent_to_repeat: Option<(BlobId, InventoryReport)>,
     behind: Option<RollbackChecks>,
     /// Whether the last wait ended because of a rolled-back drive, and not because a cycle is due.
@@ -170,7 +174,8 @@ impl Inventory {
     }
 
     /// Returns whether a pass must be repeated, because a skipped drive is back or a fragment was
-    /// adopted. A drive holds only one fragment of a placement, so one adoption may enable another.
+    /// adopted. A drive may hold only one fragment of a placement. An adoption frees the drive that
+    /// the placement named before, which may allow another adoption there.
     fn needs_repeat(&self, report: &InventoryReport) -> bool {
         let is_back = |drive: &Drive| is_compared(drive) && report.skipped.contains(&drive.id);
         report.adopted > 0
@@ -210,12 +215,12 @@ impl Worker for Inventory {
 
     fn lease_lost(&mut self) {
         (self.cycle, self.checkpoint, self.is_repeat) = (None, None, false);
-        // The next lease holder reports the unchecked drives.
+        // Clear the unchecked drives, because the next lease holder reports its own.
         self.last_report.send_modify(|last| last.unchecked.clear());
     }
 
-    /// After `Idle`, the next call begins a cycle, as `admin worker run` expects, unless `wait`
-    /// ended for other work.
+    /// Runs one step. A call after `Idle` begins a new cycle, which is how `admin worker run`
+    /// forces one. The exception is when `wait` ended only to check a rolled-back drive.
     async fn work(&mut self) -> Result<Progress, WorkError> {
         if self.compare_behind().await? {
             return Ok(Progress::Busy);

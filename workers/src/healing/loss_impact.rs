@@ -16,7 +16,8 @@ use holdfast_types::{Drive, DriveId};
 
 use crate::worker::WorkError;
 
-/// Counts the data that depends on `drive`, given the states of the other drives in `drives`.
+/// Counts the data that is at stake if `drive` is lost, given the states of the other drives in
+/// `drives`.
 ///
 /// # Errors
 /// A metadata query failed, or a placement is unreadable, so its blob may depend on the drive.

@@ -13,9 +13,9 @@
 //!   destroyed.
 //! - A draining drive that is unreadable counts as lost at once, because an operator wants it
 //!   removed.
-//! - A drive that an operator has removed counts as lost at once. It stays so until this process
-//!   completes a walk that finds nothing new, and that began after all transactions from the time
-//!   of the removal had ended. Later transactions record the debts for that drive themselves. No
+//! - A drive that an operator has removed counts as lost at once. It is walked until one complete
+//!   walk finds nothing new. That walk must begin after the end of all transactions that were
+//!   running at the removal. Later transactions record the debts for that drive themselves. No
 //!   timeout is involved, because a process may have been down for days.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -48,7 +48,8 @@ pub struct LostDrives {
     /// Removed drives that still need a complete walk, each with the transactions that were running
     /// when its removal was seen.
     removed: BTreeMap<DriveId, Running>,
-    /// Removed drives that no placement names without a debt.
+    /// Removed drives that need no more walks, because all their fragments have debts or were
+    /// rebuilt.
     finished_drives: BTreeSet<DriveId>,
     /// The drives of the current walk, or of the last one.
     lost: BTreeSet<DriveId>,
@@ -61,7 +62,8 @@ pub struct LostDrives {
 struct Walk {
     began: Instant,
     selection: Selection,
-    /// Whether a set had a fragment on a lost drive without a debt, and whether debts were then reported.
+    /// Whether the walk found a fragment that is on a lost drive and has no debt yet.
+    /// `has_reported` says whether it also recorded debts.
     has_found: bool,
     has_reported: bool,
     /// Removed drives for which this walk is final, because no transaction can add fragments to
@@ -148,8 +150,9 @@ impl LostDrives {
             return Ok(Progress::Idle);
         }
         for drive in walk.final_for {
-            // Drop the reservations that were made during the removal, because nothing can be
-            // deleted from that drive.
+            // Drop the drive's rows of strays (leftover fragments that await deletion), which
+            // writes may have added during its removal. Nothing can be deleted from a removed
+            // drive, so they would stay forever.
             self.metadata.forget_strays_of(drive).await?;
             self.removed.remove(&drive);
             self.lost.remove(&drive);

@@ -73,7 +73,8 @@ impl ParitySampler {
     /// Returns whether a blob is in this cycle's sample.
     fn is_sampled(&self, blob: &BlobId) -> bool {
         let mut bytes = *blob.as_bytes();
-        // Permute the id's random bytes by the salt, so that other blobs fall within the share.
+        // The last bytes of the id decide whether a blob is sampled. Mix the salt into them, so
+        // that each cycle samples other blobs.
         let rotation = usize::from(self.salt) % 4;
         bytes[12..].rotate_left(rotation);
         bytes[12] ^= self.salt;

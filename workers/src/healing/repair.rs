@@ -77,8 +77,11 @@ struct Round {
     /// Time since the last restart spent on work that repaired nothing, including the rests after
     /// that work.
     wasted_time: Duration,
+    /// Whether this round has reached its last phase, which deletes strays.
     has_swept: bool,
+    /// Number of debts that this round cleared, by a rebuild or because the fragment was intact.
     settled: u64,
+    /// Number of fragments that could not be repaired, for lack of a target drive or of sources.
     blocked: u64,
     error: Option<String>,
     last_written: Option<Instant>,
@@ -99,8 +102,8 @@ impl Round {
         }
     }
 
-    /// Records the part of a step that a restart would repeat: its failed jobs, or the entire step
-    /// if it only read pages.
+    /// Adds to `wasted_time` the part of a step that a restart would repeat: its failed jobs, or
+    /// the entire step if it only read pages.
     fn count_step(&mut self, worked: Duration, pace_percent: u8, outcomes: &[Outcome]) {
         let took = worked * 100 / u32::from(pace_percent);
         let failed = outcomes.iter().filter(|it| it.error.is_some()).count();
@@ -111,8 +114,9 @@ impl Round {
         };
     }
 
-    /// Restarts the walk. Every restart retries the blobs that can't be repaired, so the next
-    /// restart is delayed in proportion to the time they took. This lets the walk get past them.
+    /// Restarts the scan at the most urgent blobs. Each restart retries the blobs that can't be
+    /// repaired. The next restart is delayed in proportion to the time that those took, so that the
+    /// scan also reaches the blobs after them.
     fn restart_walk(&mut self) {
         self.selection = Selection::new(SetFilter::Damaged);
         self.restart = Instant::now() + RESTART_AFTER + std::mem::take(&mut self.wasted_time) * 4;
@@ -150,8 +154,9 @@ impl Repairer {
         (repairer, handle)
     }
 
-    /// Makes the worker delete strays only if the database has issued their drive's current mark
-    /// (rollback counter). A database that was rolled back then deletes nothing.
+    /// Makes the worker check a drive's *mark*, a counter that the drive and the database both
+    /// record, before it deletes strays. A database that was rolled back does not know the mark,
+    /// and so deletes nothing.
     #[must_use]
     pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
         self.marks = marks;
@@ -414,8 +419,9 @@ impl Worker for Repairer {
         MOVING
     }
 
-    /// Only a round that makes progress runs without rests, so that a round with blocked fragments
-    /// does not spin.
+    /// Returns the default share of the time that the repair may work. It works without rests if
+    /// clients are idle or the repair is urgent. That applies only once the round has repaired
+    /// something, so that a round of blocked fragments does not spin.
     fn usual_pace(&self) -> u8 {
         let is_repairing = self.round.as_ref().is_some_and(|it| it.settled > 0);
         match is_repairing && (self.clients.are_idle() || self.is_urgent()) {
@@ -511,9 +517,9 @@ impl Worker for Repairer {
 const NAME: &str = "repair";
 /// How long a new urgent debt waits behind a backlog that is being repaired.
 const RESTART_AFTER: Duration = Duration::from_secs(10);
-/// While clients are busy, rebuilds also rest within a task, because rests between tasks don't
-/// improve client latency. Four large blobs are rebuilt concurrently, so each rests 2 × 4 times as
-/// long as it works.
+/// While clients are busy, each rebuild also rests within its task, because rests between tasks
+/// don't improve client latency. This is the ratio of rest to work at a pace of 50%. It is 2 for
+/// the pace, times the 4 large blobs that are rebuilt concurrently.
 const REST_FACTOR_AT_HALF_PACE: u32 = 8;
 /// Pause after a round that repaired nothing. With many blocked fragments, the pause is as long as
 /// the round took.
@@ -523,7 +529,8 @@ const MANY_BLOCKED: u64 = 2000;
 /// Interval between checks for drives that went offline or came back.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SPACE_CHECKS_PER_POLL: u32 = 4;
-/// A step with a large blob may take seconds, and the rest after it must be proportional.
+/// Maximum rest after a step. It is long because a step with a large blob may take seconds, and the
+/// rest must be proportional to the step.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

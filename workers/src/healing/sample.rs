@@ -1,9 +1,10 @@
 //! Reads back a sample of all writes after a minute, an hour and a day, both through the normal
 //! read path and fragment by fragment. Logs an error if anything differs from what was written.
 //!
-//! Each write's own transaction decides whether it is sampled (see [`holdfast_metadata::repair::samples`]),
-//! so no sample is lost or chosen twice. Damage is queued for repair, but is still logged as an
-//! ERROR, because damage within a day is not bit rot.
+//! Each write's own transaction decides whether it is sampled (see
+//! [`holdfast_metadata::repair::samples`]), so no sample is lost or chosen twice. Damage is queued
+//! for repair, but is still logged as an ERROR, because damage within a day points to a bug or a
+//! failing drive, not to bit rot.
 
 use std::time::Duration;
 

@@ -69,8 +69,8 @@ pub struct Verifier {
     pub clock: Arc<dyn Clock>,
     /// The region whose placements are checked.
     pub region: Region,
-    /// A fragment without a row is reported only if its blob id is older than this, because the
-    /// inventory needs time to delete it.
+    /// A fragment that the metadata does not know is reported only if its blob's id is older than
+    /// this. Until then, the inventory worker may still be about to delete it.
     pub grace_ms: u64,
     /// Whether requests and workers run concurrently. If so, suspected problems are rechecked and
     /// the work is throttled.
@@ -148,7 +148,8 @@ struct Run<'v> {
     watch: &'v Watch,
     stop: &'v CancellationToken,
     report: Report,
-    /// Whether the metadata records every write. Restored metadata does not until it is reconciled.
+    /// Whether the metadata knows every write. After a restore it may lack recent writes, until an
+    /// operator has reconciled it with the drives.
     is_reconciled: bool,
     /// Remaining time that may be spent waiting for rechecks.
     patience: Duration,
@@ -177,6 +178,7 @@ impl Run<'_> {
             .collect();
     }
 
+    /// Records which region is verified, and which other regions have drives.
     async fn scope(&mut self) -> Result<(), VerifyError> {
         let records = self.verifier.metadata.drive_records().await?.into_iter();
         self.report.region = self.verifier.region.to_string();

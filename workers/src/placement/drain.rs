@@ -44,9 +44,10 @@ pub struct Draining {
     pub counted_ms: u64,
     /// The data on the drive at this process's first count.
     pub first: PlacedOn,
-    /// Why the rest can't be moved. Empty if there is no obstacle.
+    /// Why the remaining fragments can't be moved. Empty if nothing prevents it.
     pub obstacle: String,
-    /// Number of unreadable placements in the last complete count. Each may name the drive.
+    /// Number of placements that the last complete count could not read. Any of them may have a
+    /// fragment on this drive, so the drive does not count as drained.
     pub unreadable: u64,
 }
 
@@ -120,7 +121,7 @@ pub struct DrainPlanner {
     repair: RepairHandle,
     /// The drives of the current pass.
     drives: BTreeSet<DriveId>,
-    /// `None` before a count.
+    /// The pass in progress. If it is `None`, the next step begins a count.
     pass: Option<Pass>,
     /// The drives as they were when the last count began.
     drives_at_count: Vec<Drive>,
@@ -155,7 +156,8 @@ impl MovePlan for DrainPlan<'_> {
         let mut drives = set.sample.placement.drives.iter().flatten();
         let has_moves = drives.any(|it| self.draining.contains(it) && !is_under_repair(it));
         if !has_moves {
-            // The repair needs targets too: report if there are none.
+            // Only the repair can move these fragments, but it needs target drives too. Choose
+            // targets anyway, so that `obstacle` is set if there are none.
             self.targets(&set.sample, &mut Chunks::default());
         }
         has_moves
@@ -212,8 +214,8 @@ impl Drainer {
         (planner.into_worker(mover), handle)
     }
 
-    /// Counts the fragments that it rebuilds for an unreadable drive in `repair`, so that the totals don't depend on
-    /// which of the two workers reaches a fragment first.
+    /// Adds the fragments that the drain rebuilds for an unreadable drive to the repair's totals.
+    /// The totals then don't depend on which of the two workers reaches a fragment first.
     #[must_use]
     pub fn with_repair_totals(mut self, repair: RepairHandle) -> Self {
         self.planner.repair = repair;
@@ -454,7 +456,8 @@ impl Planner for DrainPlanner {
         if self.drives.is_empty() {
             return tokio::time::sleep(POLL_INTERVAL).await;
         }
-        // Only a count shows the repair's progress. Counting may take a tenth of the time.
+        // While the repair is emptying an unreadable drive, only a new count shows its progress. So
+        // count more often, but for at most a tenth of the time.
         let pause = match self.awaits_repair {
             true => (self.count_began.elapsed() * 10).clamp(POLL_INTERVAL, IDLE_PAUSE),
             false => IDLE_PAUSE,

@@ -37,19 +37,24 @@ pub(crate) use self::chunks::{Chunks, Targets, chunk_bytes, is_large_cluster};
 pub(crate) use self::selection::Selection;
 pub(crate) use self::write::{check_new, read_back_result};
 
-/// The lease of the workers that move fragments: repair, drain, rebalance and spread. A late delete
-/// could remove a fragment that another process has just written. So only the holder deletes, and
-/// drives remember the lease generation under which they were written.
+/// The name of the lease that the workers that move fragments share: repair, drain, rebalance and
+/// spread.
+///
+/// A delayed delete could remove a fragment that another process has just written. So only the
+/// lease holder deletes. Drives also remember the lease generation of their writes, and refuse
+/// deletes from an earlier holder.
 pub const MOVING: &str = "moving";
 
-/// Bytes in flight in one task. Over a network more are needed to keep the links busy.
+/// The *window*: the bytes that one task may have in flight. Drives on the network need a larger
+/// window to keep the links busy.
 const LOCAL_WINDOW_BYTES: usize = 32 << 20;
 const REMOTE_WINDOW_BYTES: usize = 128 << 20;
-/// At full pace the window grows with the drives, so that all have work and the files on one drive share their syncs.
+/// At full pace the window grows with the number of drives. Every drive then has work, and several
+/// writes on one drive can share a sync.
 const WINDOW_BYTES_PER_DRIVE: usize = 24 << 20;
 const MAX_WINDOW_BYTES: usize = 512 << 20;
-/// The most that one blob counts towards the window. A larger blob is read in runs of at most this
-/// size.
+/// The most that one blob counts towards the window. A larger blob is read in pieces of at most
+/// this size.
 const MAX_BLOB_BYTES: u64 = 8 << 20;
 /// The least that one blob counts towards the window, which bounds the number of requests in
 /// flight.
@@ -68,7 +73,8 @@ pub(crate) struct TaskOptions {
     pub(crate) kind: Kind,
     /// The percentage of the time that a process works on such tasks. It rests for the remainder.
     pub(crate) pace_percent: u8,
-    /// How long a rebuild rests, as a multiple of the time that it worked. See [`Blobs::yielding`].
+    /// How long a rebuild pauses, as a multiple of the time that it worked. See
+    /// [`Blobs::yielding`].
     pub(crate) rest_factor: u32,
 }
 
@@ -106,13 +112,14 @@ impl Job {
 /// The result of a [`Job`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
-    /// For each fragment that was written and settled, the drive that the placement named before.
+    /// One entry for each fragment that was written and put into the placement: the drive that the
+    /// placement named before.
     pub(crate) written_from: Vec<Option<DriveId>>,
     /// The length of one fragment.
     pub(crate) fragment_bytes: u64,
     /// Number of debts that were cleared without a copy, because the fragment was intact.
     pub(crate) found_intact: u64,
-    /// Number of fragments that could not be repaired or moved, and the last reason.
+    /// Number of fragments that could not be repaired or moved. `error` has the last reason.
     pub(crate) blocked: u64,
     pub(crate) error: Option<String>,
     /// The target drives that failed to store their fragment.
@@ -142,7 +149,8 @@ impl Outcome {
 pub(crate) enum Role {
     /// The process holds the lease, and may delete.
     Holder,
-    /// The process runs a task for the holder. A job that needs a delete is blocked.
+    /// The process runs a task for the lease holder, and may not delete. A job that needs a delete
+    /// is returned as blocked.
     Helper,
 }
 

@@ -1,4 +1,5 @@
-//! Moves fragments to drives that hold less than their share, and moves no more than necessary.
+//! Evens out the drives' usage. Moves fragments to drives that hold less than their fair *share* of
+//! the data, and moves no more than necessary.
 //!
 //! New blobs go where there is free space, so drives even out by themselves, but after a drive is
 //! added that would take too long. A *count* pass feeds all *placement sets* (groups of blobs on
@@ -62,8 +63,8 @@ pub struct RebalancePlanner {
 struct DriveList {
     list: Arc<Vec<Drive>>,
     ids: BTreeSet<(DriveId, DriveClass)>,
-    /// Whether every drive is readable and not draining. An offline or draining drive would change
-    /// all shares.
+    /// Whether every drive is readable and not draining. Otherwise rebalancing waits, because
+    /// losing a drive changes the shares of all the others.
     all_have_shares: bool,
 }
 
@@ -90,7 +91,8 @@ struct Decisions {
 }
 
 impl MovePlan for Decisions {
-    /// A set that fits into a chunk is decided here.
+    /// Returns whether the set's blobs must be read. A set that fits into one chunk moves as a
+    /// whole or not at all, which is decided here. A larger set is always read.
     fn needs_blobs_of(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool {
         if set.bytes > self.chunk_bytes {
             return true;
@@ -103,7 +105,8 @@ impl MovePlan for Decisions {
     }
 
     fn targets(&mut self, location: &BlobLocation, chunks: &mut Chunks) -> Targets {
-        // Smaller than for a whole set, because the set may end before the chunk is full.
+        // Use a smaller chunk than for a whole set. The plan counts the full chunk as moved,
+        // although the set may run out of blobs before it is full.
         let bytes =
             (self.chunk_bytes / 8).max(location.placement.layout.fragment_len(location.len));
         let plan = &mut self.plan;
@@ -327,8 +330,8 @@ impl Planner for RebalancePlanner {
 /// A chunk is a drive's mean load divided by this. A drive then ends within 2 % of its share, and
 /// most sets fit into one chunk.
 const CHUNKS_PER_DRIVE: u64 = 50;
-/// With fewer blobs than this, the misplaced fraction is too unreliable to justify waiting for
-/// `spread`.
+/// Rebalancing waits for the worker `spread` if many blobs are in too few zones or nodes. With
+/// fewer blobs than this, their fraction says too little, and it does not wait.
 const FEW_BLOBS: u64 = 500;
 /// A pass is repeated at once only if it moved at least a tenth of the wanted bytes.
 const MIN_PROGRESS_DIVISOR: u64 = 10;

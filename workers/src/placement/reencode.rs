@@ -8,10 +8,12 @@
 //! A blob is moved if its layout or drive class differs from the policy's for its key, storage
 //! class and size. It is read and written as a new *generation* of its *placement* (the record of
 //! its layout and drives), which becomes current once it is durable (`reencode_blob.rs`). Reads and
-//! writes continue meanwhile. A blob that several objects share is moved once per job, when the
-//! scan reaches the first of those objects with the hottest storage class (`target.rs`). For that,
-//! each placement records the job that created it. With several regions, each region's worker
-//! handles its own placements.
+//! writes continue meanwhile.
+//!
+//! Several objects may share a blob. Those with the hottest (most frequently accessed) storage
+//! class decide its layout (`target.rs`). Each placement records the job that created it, so that a
+//! job moves a shared blob only once. With several regions, each region's worker handles its own
+//! placements.
 //!
 //! Too few drives or a busy store only delay the job. An unreadable blob is counted, reported and
 //! skipped.
@@ -393,6 +395,7 @@ type Done = (VisitedBlob, Result<Outcome, MetadataError>);
 
 /// A blob that is to be moved.
 struct PlannedMove {
+    /// The blob, with the object through which the scan found it.
     met: VisitedBlob,
     target: Scheme,
 }
@@ -400,9 +403,10 @@ struct PlannedMove {
 /// The part of a page that one step handles.
 struct Batch {
     moves: Vec<PlannedMove>,
-    /// The length of each blob that the step's cursor passes.
+    /// The length of each blob that the step examines, whether or not it must move.
     met: Vec<u64>,
-    /// The lengths of those passed blobs that are in the job's plan.
+    /// The lengths of those examined blobs that count towards the job's progress: they must move,
+    /// or this job has already moved them.
     settled: Vec<u64>,
     cursor: Option<holdfast_metadata::placement::reencode::Cursor>,
 }
@@ -482,8 +486,8 @@ const STEP_BYTES: u64 = 32 << 20;
 const CONCURRENT_MOVES: usize = 4;
 /// Maximum number of errors that a job keeps. A few are enough to show the cause.
 const MAX_ERRORS: usize = 20;
-/// Number of steps that wait for drives before a blob is skipped. Each is followed by a pause of up
-/// to a minute.
+/// Number of attempts while drives or memory are lacking, before a blob counts as failed. Each is
+/// followed by a pause of up to a minute.
 const ATTEMPTS: u32 = 60;
 /// The same limit for an unreadable blob, which may have moved while it was being read.
 const UNREADABLE_ATTEMPTS: u32 = 2;
@@ -491,7 +495,8 @@ const UNREADABLE_ATTEMPTS: u32 = 2;
 const LEASE_MS: u64 = 10_000;
 /// Interval between checks for a job.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum pause after a step. A step may take seconds, and the pace requires a proportional pause.
+/// Maximum pause after a step. It is long because a step may take seconds, and throttling needs a
+/// pause in proportion.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

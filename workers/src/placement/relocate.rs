@@ -16,8 +16,8 @@ use crate::placement::moves::{Chunks, Job, Kind, MOVING, Mover, Outcome, Selecti
 use crate::placement::task_queue::{PAGES_PER_STEP, TaskQueue};
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
-/// A step with large fragments takes seconds, so the rest after it must be long enough to keep the
-/// pace.
+/// Maximum pause after a step. It is long because a step with large fragments takes seconds, and
+/// throttling needs a pause in proportion.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 
 /// Moves fragments between the drives of a region, as `P` plans.

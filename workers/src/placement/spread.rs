@@ -41,7 +41,8 @@ pub type Spreader = Relocator<SpreadPlanner>;
 
 /// Plans the moves of a [`Spreader`].
 pub struct SpreadPlanner {
-    /// Notified after a pass has moved data, so that the census counts again.
+    /// The repair's handle. The census listens to it, so signalling it after a pass makes the
+    /// census count again.
     repair: RepairHandle,
     risk: watch::Receiver<Option<Risk>>,
     handle: SpreadHandle,
@@ -52,7 +53,8 @@ pub struct SpreadPlanner {
     movable_blobs: u64,
     /// The last pass's error, or empty if it had none.
     obstacle: String,
-    /// Doubles with each pass that moves nothing, so a short outage causes only a short delay.
+    /// The delay before the next pass. It doubles with each pass that moves nothing, so it is still
+    /// short after a short outage.
     backoff: Duration,
 }
 

@@ -72,7 +72,8 @@ impl TaskQueue {
         }
     }
 
-    /// Whether the next step could use more jobs. None are planned while helpers give back more than this process can run.
+    /// Returns whether the caller should plan more jobs. It should not while helpers give back more
+    /// jobs than this process can run.
     pub(crate) fn wants_jobs(&self) -> bool {
         let wanted = self.task_len * (1 + self.wanted_waiting());
         self.queue.len() < wanted && self.returned.len() < wanted
@@ -97,7 +98,8 @@ impl TaskQueue {
         }
     }
 
-    /// Forgets all jobs. After the loss of the lease, its tasks can change nothing.
+    /// Forgets all jobs, after the loss of the lease. The posted tasks need not be withdrawn,
+    /// because they can change nothing without that lease.
     pub(crate) fn reset(&mut self) {
         self.drop_queued();
         self.posted.clear();
@@ -132,7 +134,7 @@ impl TaskQueue {
         let (began, is_full) = (Instant::now(), jobs.len() >= self.task_len);
         let style = self.style;
         let outcomes = self.mover.run(&Task { style, jobs }, Role::Holder).await?;
-        // With a low pace, a long pause follows each task, so tasks must be shorter.
+        // Include the pause that follows the task at a pace below 100%.
         let took = began.elapsed() * 100 / u32::from(style.pace_percent.clamp(1, 100));
         if took > SLOW_TASK {
             self.task_len = (self.task_len / 2).max(MIN_JOBS);

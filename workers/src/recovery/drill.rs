@@ -1,6 +1,6 @@
-//! The worker that runs a [*drill*](holdfast_metadata::recovery::drill), each week and on request.
-//! A drill rebuilds a key range of the metadata from the journal on the region's drives, and
-//! compares it with the live database.
+//! The worker that runs a [*drill*](holdfast_metadata::recovery::drill), a test of the metadata's
+//! recovery, each week and on request. A drill rebuilds a range of rows from the *journal*, the
+//! continuous backup on the region's drives, and compares it with the live database.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,17 +30,19 @@ pub struct DrillWorker {
     folder: PathBuf,
     started: Instant,
     running: Option<Drill>,
-    /// The request that the running drill serves.
+    /// The operator's request for the running drill. `None` for a scheduled drill.
     request: Option<String>,
-    /// A failover or a new image can fail one attempt, so a failure counts only when it is repeated.
+    /// Whether the last attempt failed. A failover or a new full copy of the metadata in the
+    /// journal can make one attempt fail, so only a second failure is reported.
     has_failed_once: bool,
-    /// Each interruption halves the range of the next attempt.
+    /// How often the range of rows has been halved. Each interrupted attempt halves it.
     halvings: u32,
     doing: &'static str,
 }
 
 impl DrillWorker {
-    /// `journal` returns the current drives. `folder` is for a temporary file.
+    /// Creates the worker. `journal` gives access to the journal on the current drives. `folder` is
+    /// for a temporary file.
     pub fn new(
         metadata: Metadata,
         journal: Box<dyn Fn() -> DrillJournal + Send + Sync>,
@@ -142,8 +144,9 @@ impl Worker for DrillWorker {
                 if self.has_failed_once =>
             {
                 tracing::error!("the recovery drill failed: {error}");
-                // The journal then restarts from a copy of the database, so the next drill passes
-                // even if the database is the damaged side.
+                // Record the lost rows now. The journal is then started again from a copy of the
+                // database, so the next drill would pass even if it is the database that lacks
+                // them.
                 if matches!(error, DrillError::LostRows(_)) && !self.metadata.is_embedded() {
                     self.metadata.note_lost_rows().await?;
                 }
@@ -168,7 +171,8 @@ impl Worker for DrillWorker {
         }
     }
 
-    /// With PostgreSQL the runner then waits for a request, and with SQLite a request wakes this worker.
+    /// Pauses between checks. With SQLite the pause can be long, because a request wakes this
+    /// worker directly. With PostgreSQL, the runner goes on to poll the database for a request.
     async fn wait(&mut self) {
         let is_resting = self.metadata.is_embedded() && self.request.is_none();
         sleep(Duration::from_secs(if is_resting { 60 } else { 1 })).await;

@@ -23,7 +23,7 @@ use self::holders::{is_enough, may_hold};
 pub use self::maintenance::JournalMaintenance;
 pub use self::writer::JournalWriter;
 
-/// The database, and the drives of its handle's region.
+/// The database, and the drives of this process's region on which its journal is stored.
 #[derive(Clone)]
 pub struct JournalDrives {
     /// The database, which must be PostgreSQL.
@@ -54,7 +54,8 @@ impl JournalDrives {
                     .filter(|it| holders.contains(&it.id));
                 holders.contains(&leaving) && !is_enough(&Vec::from_iter(others), &drives)
             };
-            // If all drives of a region are leaving, its journal is abandoned too.
+            // If all drives of a region are being removed, its journal is given up too, so no file
+            // is needed.
             let needed = survey
                 .plan(u64::MAX)
                 .into_iter()

@@ -79,5 +79,5 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_BATCH: usize = 100;
 const MAX_BATCH: usize = 1600;
 const SLOW_TRANSACTION: Duration = Duration::from_secs(3);
-/// Duration of a step. Copies continue concurrently.
+/// How long one step keeps queueing. The copies themselves continue meanwhile.
 const STEP_TIME: Duration = Duration::from_millis(200);

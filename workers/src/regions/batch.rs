@@ -102,8 +102,8 @@ impl<R: Clone, T> Batcher<R, T> {
         }
     }
 
-    /// Queues a request and returns its result. The caller that gets a permit commits the waiting
-    /// requests, including those of other callers.
+    /// Queues a request and returns its result. There is no background task: whichever caller gets
+    /// a permit commits all waiting requests, including those of other callers.
     async fn submit<F>(&self, request: R, commit: impl Fn(Vec<R>) -> F) -> Outcome<T>
     where
         F: Future<Output = Outcome<Vec<T>>>,

@@ -6,7 +6,7 @@
 //!
 //! One process of the region holds the *lease* for copying, and others may help it. A *term* is one
 //! uninterrupted period of holding the lease. A *lane* limits the concurrent copies from one source
-//! region.
+//! region, and a copy's *turn* is its priority class.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ use crate::placement::moves::{Role, Targets};
 use crate::placement::reencode::target::{Policies, scheme_of};
 use crate::placement::rewrite::{Debts, Drives, End, Result, Rewrite};
 
-/// Interval between renewals. A reservation lasts at least an hour.
+/// Interval between renewals of a copy's reservation of its target drives. A reservation lasts at
+/// least an hour.
 const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -92,7 +93,8 @@ impl Shared {
         self.throttles.rate(lane.source()?, metadata.now_ms())
     }
 
-    /// Admits the lease holder's first attempt at a blob of `len` bytes.
+    /// Takes a slot in `lane` for a blob of `len` bytes, and returns the state of the copy. It is
+    /// set up as a first attempt by the lease holder, and callers override that if needed.
     pub(super) fn admit(
         &self,
         metadata: &Metadata,
@@ -170,8 +172,8 @@ impl Copying {
         }
     }
 
-    /// Returns the handle for commands. Without the lease it belongs to an old term, so its
-    /// commands are rejected.
+    /// Returns the metadata handle for commands. If the lease has been lost, this is the handle of
+    /// an old term, so the database rejects its commands.
     fn fenced(&self) -> Metadata {
         self.leased
             .borrow()
@@ -180,6 +182,7 @@ impl Copying {
             .clone()
     }
 
+    /// Removes a pending copy that is no longer needed.
     async fn forget(&self, pending_copy: &QueuedCopy) -> Result<Copied> {
         self.batches
             .single(self.fenced().cancel_pending_copy(pending_copy.blob))
@@ -187,9 +190,9 @@ impl Copying {
         Ok(Copied::NotNeeded)
     }
 
-    /// Chooses the blob's layout and drives in this region, or returns why that is impossible.
-    /// `policy` is the policy that queued the copy. It applies if the blob is not shared or belongs
-    /// only to overwritten versions.
+    /// Chooses the blob's layout and drives in this region, or returns why that is impossible. The
+    /// blob's *owners*, the objects that share it, decide the layout. `policy`, which queued the
+    /// copy, decides instead if the blob is not shared or belongs only to overwritten versions.
     fn plan(
         &self,
         pending_copy: &QueuedCopy,
@@ -207,8 +210,8 @@ impl Copying {
             drives.map(|drives| (spec, drives))
         };
         place(owners_scheme(&pending_copy.owners).unwrap_or_else(queued_scheme)).or_else(|_| {
-            // An owner that is not replicated here must not block the copy with a layout that is
-            // too wide for this region.
+            // The chosen layout may need more drives than this region has. Try again with only the
+            // owners that are replicated here, so that another owner does not block the copy.
             let mut replicated_owners = pending_copy.owners.clone();
             replicated_owners
                 .known
@@ -282,7 +285,8 @@ impl Copying {
 /// One attempt to copy a blob.
 struct Attempt<'c> {
     copying: &'c Copying,
-    /// The write takes the source, so that its permit is released before the copy is committed.
+    /// The source is kept here until `write` takes it. It is then dropped with the write, which
+    /// releases its transfer permit before the copy is committed.
     source: Mutex<Option<Source<'c>>>,
 }
 

@@ -45,7 +45,8 @@ const CONFIRM_DEADLINE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Demand {
     ran_at: Option<Instant>,
-    /// Replaces [`REPORT_INTERVAL`] as the time between steps without known work.
+    /// If set, the time between steps while there is no known work. The default is
+    /// [`REPORT_INTERVAL`].
     pub(super) interval: Option<Duration>,
     has_more: bool,
     read_counts: ReadCounts,
@@ -65,8 +66,8 @@ impl Demand {
         self.ran_at = None;
     }
 
-    /// Processes a batch for each policy. Without rules or copies, this costs one round trip per
-    /// interval.
+    /// Processes a batch for each policy. If no policy caches and no cached copies exist, this
+    /// costs one round trip per interval.
     pub(super) async fn step(
         &mut self,
         metadata: &Metadata,
@@ -130,8 +131,8 @@ impl Demand {
         }
     }
 
-    /// Drops and queues a batch of one policy's copies. Returns whether another batch should follow
-    /// immediately.
+    /// Evicts a batch of one policy's copies and queues a batch of new ones, within its budget.
+    /// Returns whether another batch should follow immediately.
     async fn enforce(
         &mut self,
         metadata: &Metadata,
@@ -198,8 +199,8 @@ async fn own_budgets(metadata: &Metadata) -> Result<Vec<DemandUsage>, MetadataEr
     Ok(budgets)
 }
 
-/// Returns the blobs of a batch that still need a copy. Reads continue to be counted while a copy
-/// is pending.
+/// Returns the blobs of a batch that have neither a copy here nor a pending one. A blob can come up
+/// again, because its reads are still counted while its copy is pending.
 async fn absent_blobs(
     metadata: &Metadata,
     batch: BTreeMap<BlobId, u64>,
@@ -222,8 +223,8 @@ async fn absent_blobs(
 }
 
 /// Returns the victims whose full copy has all its fragments, each with that copy's region. This
-/// queries the drives, because the loss of a region or fragment can go unnoticed for a long time,
-/// and the victim is then the last copy.
+/// asks the drives, because the metadata may not know yet that a region or fragment is lost.
+/// Evicting the victim would then delete the last copy.
 ///
 /// The other victims are marked as just read, so that the next plan chooses different ones.
 async fn confirm_full_copies(
@@ -255,7 +256,8 @@ async fn confirm_full_copies(
 /// Returns the coldest copies that have a reachable full copy, according to the last known state of
 /// its drives.
 ///
-/// The time of a copy's last read is stored only here, when the copy is considered for eviction.
+/// Reads are counted in memory. A copy's last read is saved in the metadata only here, when the
+/// copy is considered for eviction.
 async fn evictable(
     metadata: &Metadata,
     blobs: &Blobs,
@@ -269,7 +271,8 @@ async fn evictable(
     for copy in page {
         let holder = copy.full_copies.iter().find(|it| blobs.is_in_reach(it));
         let read_ms = match holder {
-            // Copies that can't be evicted would otherwise fill every page.
+            // This copy can't be evicted, so mark it as just read. Such copies would otherwise stay
+            // the coldest and fill every page.
             None if page_end_ms.is_some() || copy.read_ms == RELEASED_MS => metadata.now_ms(),
             _ if copy.read_ms == RELEASED_MS => RELEASED_MS,
             _ => copy.read_ms.max(read_counts.last_read_ms(copy.blob)),

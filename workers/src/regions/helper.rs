@@ -2,10 +2,12 @@
 //!
 //! That process holds the lease for copying, and posts *tasks* (batches of copies) in the metadata.
 //! This worker claims tasks while its own *lanes* (the queues for each source region) need work, so
-//! each worker takes as much as its bandwidth allows. Its transactions are valid only while that
-//! process keeps its lease. They don't lock the task's row, so the copies of all tasks can share
-//! transactions. If a task is withdrawn, two workers may attempt the same blob. Each writes
-//! separate fragments, and only one can commit.
+//! each worker takes as much as its bandwidth allows.
+//!
+//! The database accepts this worker's commits only while that process keeps its lease. The commits
+//! don't check the claim on the task, so that the copies of all tasks can share transactions. If a
+//! task is withdrawn, two workers may attempt the same blob. Each writes separate fragments, and
+//! only one can commit.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,8 +33,8 @@ use crate::placement::task_queue::keep_claim;
 use crate::runner::{WorkerTable, Workers};
 use crate::worker::{Progress, WorkError, Worker};
 
-/// Backoff after a task in which every copy failed. Without it, a process that can't reach the
-/// storage nodes would delay one task after another.
+/// Pause after a task in which every copy failed. Without it, a process that can't reach the
+/// storage nodes would claim and fail one task after another, delaying each.
 const REST_AFTER_FAILURE: Duration = Duration::from_secs(15);
 
 /// Runs in every worker process of a cluster, without a lease.
@@ -144,8 +146,8 @@ impl Worker for CopyHelper {
         100
     }
 
-    /// Aborts the running copies, because a paused worker would not pick up a new bandwidth limit.
-    /// Their claims expire.
+    /// Aborts the running copies, because a paused worker no longer reads the settings and would
+    /// miss a new bandwidth limit. The claims expire, and the lease holder takes the tasks back.
     fn set_paused(&mut self, _paused: bool) {
         self.tasks = JoinSet::new();
     }

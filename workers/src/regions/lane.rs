@@ -1,14 +1,15 @@
-//! Limits how many copies run concurrently. Each source region has two lanes (queues with their own
-//! limits): one for small blobs and one for large blobs.
+//! Limits how many blob copies between regions run concurrently. Each source region has two *lanes*
+//! (queues with their own limits): one for small blobs and one for large blobs.
 //!
-//! A copy is *admitted* from the transaction that reserves its drives to the one that commits it. A
-//! small copy spends most of that time waiting for the database and holds no data, so a lane admits
-//! several seconds of data at the [measured rate](DeliveryRate). Fewer copies may *transfer* at
-//! once, which bounds memory and requests to the nodes. [`Blobs`] bounds the bytes in flight on the
-//! link, for all reads together.
+//! A copy counts as *admitted* from the transaction that reserves its drives to the one that
+//! commits it. A small copy spends most of that time waiting for the database and holds no data. So
+//! a lane admits as many bytes as arrive in several seconds at the [measured rate](DeliveryRate).
+//! That amount is its *window*. Fewer copies may *transfer* data at once, which bounds memory and
+//! requests to the nodes. [`Blobs`] bounds the bytes in flight on the link, for all reads together.
 //!
-//! A [`CopyPriority`] is a copy's priority class: awaited by a request, a new write, or an older object.
-//! One copy of each can always run, so that a backfill of huge blobs never blocks new writes.
+//! A copy's *turn* is its [`CopyPriority`]: awaited by a request, a new write, or an older object.
+//! One copy of each priority can always run, so that copying huge old blobs never blocks new
+//! writes.
 //!
 //! *Helpers* are the region's other worker processes. The *spool* is the region's cache of blocks
 //! that were recently read from other regions.
@@ -42,21 +43,22 @@ const MAX_ADMITTED: u64 = 4096;
 const ADMITTED_SECONDS: u64 = 2;
 /// Number of copies that are always admitted, so that one huge blob does not block all buckets.
 const MIN_ADMITTED: u64 = 2;
-/// A transfer takes one permit per [`PERMIT_BYTES`] of its blob, so 16 to 64 run concurrently.
+/// A lane's transfer permits. A transfer takes one per [`PERMIT_BYTES`] of its blob and at most
+/// four, so 16 to 64 transfers run concurrently.
 const PERMITS: usize = 64;
 const PERMIT_BYTES: u64 = 256 << 10;
-/// The window is the bytes that arrive in [`ADMITTED_SECONDS`] plus this many round trips, which
-/// cover a copy's transactions.
+/// The window is the bytes that arrive in [`ADMITTED_SECONDS`] plus this many round trips. The
+/// round trips allow for a copy's database transactions.
 const ADMITTED_ROUND_TRIPS: u32 = 25;
-/// With `BEGIN_ROUND_TRIPS`, covers the time from a copy's admission to its first bytes, even on a
-/// saturated link.
+/// This time plus `BEGIN_ROUND_TRIPS` round trips is the most that a copy needs from its admission
+/// to its first bytes, even on a saturated link.
 const BEGIN_TIME: Duration = Duration::from_secs(1);
 const BEGIN_ROUND_TRIPS: u32 = 10;
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
 const MIN_WINDOW_BYTES: u64 = 2 << 20;
 const MAX_WINDOW_BYTES: u64 = 512 << 20;
-/// Reads from the region's spool widen the window only up to this size, because the next copies may
-/// have to cross a slow link.
+/// Fast reads from the spool raise the window only up to this size, because the next copies may
+/// miss the spool and cross a slow link.
 const MAX_SPOOLED_WINDOW_BYTES: u64 = 64 << 20;
 
 /// Identifies the lane for a blob.
@@ -103,7 +105,7 @@ pub(super) struct Lane {
 
 #[derive(Default)]
 struct Load {
-    /// Number of admitted copies per turn.
+    /// Number of admitted copies of each priority.
     admitted: [u64; CopyPriority::ALL.len()],
     /// Total size of the admitted copies, counting each up to [`MAX_COUNTED_BYTES`].
     counted_bytes: u64,
@@ -159,18 +161,21 @@ impl Lane {
         }
     }
 
-    /// Sets the rate that a lane of large copies uses: [`Blobs::far_rate`], unless that is 0. Large
-    /// copies consume their blocks late and in bursts, so their own measured rate lags on a fast
-    /// link and is too high on a slow one. The batched reads of small copies have no route rate.
+    /// Gives a lane of large copies the rate of the network route to its source
+    /// ([`Blobs::far_rate`]). Unless that is 0, it replaces the lane's own measurement. Large
+    /// copies consume their blocks late and in bursts, so the lane's measurement is too low on a
+    /// fast link and too high on a slow one. Lanes of small copies ignore the call, because the
+    /// route's rate is not measured for their batched reads.
     pub(super) fn set_route_rate(&self, bytes_per_second: u64) {
         if matches!(self.id, LaneId::Large(_)) {
             self.load.lock().route_rate = bytes_per_second;
         }
     }
 
-    /// Returns whether the admitted copies will finish by the time a new copy could start reading.
-    /// Copies share the link equally, so each additional copy delays the later ones. Small copies
-    /// need their entire window to cover their transactions.
+    /// Returns whether the lane is about to run out of work: its copies will have read everything
+    /// by the time that a new copy could start reading. Admitting a copy any earlier slows the
+    /// others, because they share the link equally. For small copies the threshold is the entire
+    /// window, because most of their time goes to transactions.
     pub(super) fn is_running_out(&self) -> bool {
         let load = self.load.lock();
         let bytes = match self.id {
@@ -180,8 +185,9 @@ impl Lane {
         load.count() < MAX_ADMITTED && load.unread_bytes < bytes
     }
 
-    /// An additional check to [`Lane::has_capacity`], for a copy that must leave capacity for the blobs
-    /// that a safe point (a fully replicated snapshot) is waiting for.
+    /// Returns whether a less urgent copy may be admitted, in addition to [`Lane::has_capacity`].
+    /// It is stricter, to keep the link free for the blobs that a safe point (a fully replicated
+    /// snapshot) is waiting for.
     pub(super) fn has_spare_capacity(&self, turn: CopyPriority) -> bool {
         let load = self.load.lock();
         let is_guaranteed = load.admitted[turn as usize] == 0 || load.count() < MIN_ADMITTED;
@@ -210,7 +216,7 @@ impl Lane {
         let load = self.load.lock();
         let window = load.window();
         let fits = match (limit, sharing) {
-            // These copies read nothing.
+            // Copies without a source only fail or are cancelled, so they need no bandwidth.
             _ if self.id == LaneId::NoSource => load.count() < MAX_ADMITTED / 8,
             (Some(limit), _) => {
                 load.counted_bytes < window.min(limit.saturating_mul(ADMITTED_SECONDS))
@@ -257,7 +263,8 @@ pub(super) struct Slot {
     len: u64,
     unread_bytes: AtomicU64,
     turn: CopyPriority,
-    /// Whether this was the only copy of its turn at the time of admission.
+    /// Whether this was the only copy of its priority when it was admitted. Such a copy never waits
+    /// for a transfer permit.
     is_first: bool,
 }
 

@@ -3,8 +3,11 @@
 //! An offer is posted in the metadata as a *task*, which another worker (a *helper*) claims. The
 //! holder offers only copies that its own *lanes* (queues for each source region) can't admit, and
 //! withdraws a task that is not claimed soon. Tasks are posted and collected in the background,
-//! because each transaction with a remote database takes half a second. An unclaimed task therefore
-//! delays its copies by seconds, so a region's only worker offers nothing.
+//! because each transaction with a remote database takes half a second. A task that no helper
+//! claims therefore delays its copies by seconds. So nothing is offered if the region has only one
+//! worker process.
+//!
+//! An *exchange* is one such background round: it posts new tasks and collects the finished ones.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -58,8 +61,9 @@ pub(super) struct Offers {
     waiting: Vec<u64>,
     /// Number of tasks claimed by helpers as of the last exchange.
     claimed: usize,
-    /// The lease term in which the task table was last seen empty. Earlier terms and lost responses
-    /// can leave tasks behind.
+    /// The generation of the lease under which this worker last saw no tasks in the database. Until
+    /// then it keeps collecting, because an earlier holder or a lost response may have left tasks
+    /// behind.
     empty_in_term: Option<u64>,
     no_offers_until: Option<Instant>,
     is_only_worker: bool,
@@ -100,7 +104,8 @@ impl Offers {
         self.claimed > 0
     }
 
-    /// Withdraws the tasks that contain any of these urgent blobs, unless helpers are active.
+    /// Withdraws the unclaimed tasks that contain any of these urgent blobs, so that this process
+    /// copies them itself. Does nothing while helpers are claiming tasks.
     pub(super) fn recall(&mut self, blobs: &HashSet<BlobId>) {
         let is_urgent = |offer: &Offer| offer.jobs.iter().any(|it| blobs.contains(&it.1.blob));
         let last = self.posted.iter().rfind(|(_, task)| is_urgent(&task.0));
@@ -150,8 +155,9 @@ impl Offers {
         });
     }
 
-    /// Returns the highest task number to withdraw. The candidates are the expired and recalled
-    /// tasks, and the first task that the holder's own lane could run now.
+    /// Returns the number up to which unclaimed tasks are withdrawn. That covers the tasks that
+    /// have waited too long or were recalled, and the first task whose lane in this process is
+    /// running out of work.
     fn last_to_withdraw(&mut self) -> u64 {
         let mut waiting = self
             .waiting

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Paused copies are abandoned after this time. Storage nodes keep their fragments open for an
-/// hour.
+/// Paused copies are abandoned after this time, well before storage nodes discard their unfinished
+/// fragments after an hour.
 const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
 
 /// Shared by all copies of one worker. Holds the time at which the pause began.

@@ -1,9 +1,10 @@
-//! Finds the blobs that the next safe points need, in buckets with a backlog of copies.
+//! Finds the blobs that the next safe points need, so that they can be copied first in buckets with
+//! a backlog.
 //!
-//! A *safe point* is the newest snapshot of a bucket of which a region has every object. Copying
-//! oldest first would also copy the versions that were replaced before the next snapshot, so the
-//! safe point would lag as far as the backlog. Each query takes several round trips, so the queries
-//! run in the background.
+//! A *safe point* is the newest snapshot of a bucket of which a region has every object. Copying in
+//! order of age would also copy the versions that were overwritten before the next snapshot, which
+//! that snapshot does not need. The safe point would then lag by the entire backlog. Each query
+//! takes several round trips, so the queries run in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,17 +1,18 @@
 //! Decides which blob each lane copies next. A *lane* runs the small or the large copies from one
 //! source region.
 //!
-//! Buckets are served round-robin. Each bucket has three lists of pending copies (one for each
-//! [`CopyPriority`]), in order of priority: blobs that a request is waiting for, new writes, and older
-//! objects. Every lane reads every list with its own cursors and keeps only its own blobs, so a
-//! full lane blocks no other. Lanes at the same position share a page.
+//! Buckets are served round-robin. Each bucket has three *lists* of pending copies in the metadata,
+//! each named by a `CopyQueueId`. There is one for each [`CopyPriority`], which the code also calls
+//! a *turn*. In order of priority, they hold blobs that a request is waiting for, new writes, and
+//! older objects. Every lane reads every list with its own cursors and keeps only its own blobs, so
+//! a full lane blocks no other. Lanes at the same position share a page.
 //!
-//! Among a bucket's writes, those that its next *safe point* (a snapshot that the region has
-//! completely) [waits for](super::points) come first.
+//! A bucket's *safe point* is its newest snapshot of which the region has every object. Among the
+//! new writes, those that the next safe point [waits for](super::points) come first.
 //!
-//! The head cursor only moves forward and finds new pending copies. Every few seconds a retry
-//! cursor rescans the rows behind the head. It finds failed copies, blobs that have changed lanes,
-//! and rows that were committed late.
+//! A lane has two cursors in each list. The *head cursor* only moves forward and finds new pending
+//! copies. Every few seconds a *retry cursor* rescans the rows that the head cursor has passed. It
+//! finds failed copies, blobs that have changed lanes, and rows that were committed late.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::ops::Bound;
@@ -50,11 +51,12 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Sets the current lists. Reading resumes at the previous end of each list.
+    /// Sets the lists that currently have pending copies. A list that was read to its end is read
+    /// again from there, to find new rows.
     pub(super) fn set_lists(&mut self, lists: Vec<CopyQueueId>) {
         self.lists = lists.into_iter().collect();
-        // This lane is always open, so that its reads find the blobs for which other lanes are
-        // opened.
+        // Lanes are opened when a read finds a blob for them. This lane is always open, so that
+        // there is a first read.
         self.open_lane(&LaneId::NoSource);
         for (_, backlog) in self.lanes.values_mut() {
             backlog.set_lists(&self.lists);
@@ -81,8 +83,8 @@ impl Queue {
         self.lanes.get_mut(lane).map(|it| &mut it.1)
     }
 
-    /// Returns the buckets with writes waiting for a lane, except those that still have blobs
-    /// queued for their next safe point.
+    /// Returns the buckets for which the blobs of the next safe point should be looked up: those
+    /// with new writes waiting for a lane, unless blobs from the last lookup are still queued.
     pub(super) fn backlogged_buckets(&self) -> BTreeSet<BucketId> {
         let lanes = self.lanes.values().filter(|it| it.0.source().is_some());
         let readers = lanes.flat_map(|it| &it.1.readers);
@@ -198,11 +200,12 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Takes the most urgent blob of the next bucket, considering only the turns that `has_capacity`
+    /// Takes the most urgent blob of the next bucket, among the priorities that `has_capacity`
     /// accepts. Parts of open uploads come after all buckets.
     ///
-    /// Once a safe point has waited for this lane, its bucket's other writes and all older objects
-    /// also require `has_spare_capacity`.
+    /// Once this lane has been given blobs for a bucket's safe point, it keeps the link free for
+    /// them. The other writes of that bucket, and the older objects of all buckets, are then taken
+    /// only if `has_spare_capacity` accepts them too.
     pub(super) fn take(
         &mut self,
         has_capacity: impl Fn(CopyPriority) -> bool,
@@ -220,8 +223,8 @@ impl Backlog {
         })
     }
 
-    /// Takes a copy that can be delayed by seconds. A blob for a next safe point is taken only if
-    /// its list has no other.
+    /// Takes a copy that can wait a few seconds, to offer it to other workers. A blob that a safe
+    /// point needs is taken only if its list has no other.
     pub(super) fn take_least_urgent(
         &mut self,
         has_capacity: impl Fn(CopyPriority) -> bool,
@@ -374,8 +377,8 @@ impl ListReader {
         }
     }
 
-    /// Queues rows. Rows that a retry pass read beyond the head cursor are left for the head
-    /// cursor.
+    /// Queues the rows that are not queued yet. A retry pass may have read beyond the head cursor.
+    /// Those rows are skipped, because the head cursor will reach them.
     fn enqueue<'r>(&mut self, rows: impl Iterator<Item = &'r QueuedCopy>) {
         let queued = self.for_point.iter().chain(&self.queued);
         let queued: HashSet<BlobId> = queued.map(|it| it.blob).collect();

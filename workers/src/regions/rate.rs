@@ -1,8 +1,8 @@
-//! Measures the rate at which a lane's bytes arrive, as TCP BBR does.
+//! Measures the rate at which the copies from one source region receive bytes, as TCP BBR does.
 //!
 //! Each copy takes samples over roughly its last second: the bytes that all copies received in that
-//! time, divided by the time. The estimate therefore keeps up when the link gets faster, and idle
-//! time between copies does not lower it.
+//! time, divided by the time. The estimate is the highest recent sample. It therefore keeps up when
+//! the link gets faster, and idle time between copies does not lower it.
 
 use std::time::Duration;
 

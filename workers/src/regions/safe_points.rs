@@ -3,9 +3,9 @@
 //!
 //! `metadata/src/snapshots/safe_points.rs` has the rules. A point begins as a *cut* (a consistent
 //! state of the bucket), is *arriving* while its blobs are copied, and replaces the previous point
-//! when it is complete. A point keeps overwritten data, so it is *dropped* if that blocks writes.
-//! This worker adds the facts that the database lacks: which regions are offline, and which pools
-//! are full.
+//! when it is complete. A point keeps overwritten data on the drives. It is *dropped* (deleted for
+//! a while) if that data fills a pool of drives so that writes fail. This worker adds the facts
+//! that the database lacks: which regions are offline, and which pools are full.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -54,8 +54,8 @@ const DROPPED_FOR_MS: u64 = 10 * 60_000;
 pub struct SafePoints {
     metadata: Metadata,
     blobs: Blobs,
-    /// The settings token and regions for which all buckets were last found to have the required
-    /// points.
+    /// The state for which [`Self::align`] last had nothing to do: a token that changes with the
+    /// relevant settings, and the regions.
     aligned: Option<(String, Reach)>,
     /// The time of the next check, keyed by point and the start time of its cut.
     rechecks: BTreeMap<(BucketId, Region, u64), Instant>,
@@ -78,7 +78,8 @@ impl SafePoints {
         }
     }
 
-    /// Derives the regions and their state from the drives, ignoring the operator's declarations.
+    /// Derives the regions from the drives. A region counts as offline unless most of its drives
+    /// are readable. Regions that an operator has declared down are added by `with_declared`.
     fn observed_regions(&self) -> Reach {
         let mut balances = BTreeMap::<_, i64>::new();
         for drive in self.blobs.known_drives().iter() {
@@ -104,8 +105,8 @@ impl SafePoints {
         Ok(reach)
     }
 
-    /// Adjusts the buckets' points to the current settings and regions. Returns whether more
-    /// buckets may need adjusting.
+    /// Creates and deletes safe points to match the current settings and regions. Returns whether
+    /// more buckets may need that.
     async fn align(&mut self, token: &str, observed: &Reach) -> Result<bool, MetadataError> {
         let state = (token.to_owned(), observed.clone());
         // A process that has not seen the drives yet would consider every point unwanted.
@@ -249,7 +250,8 @@ fn to_drop<'a>(
         return Vec::new();
     }
     let may_drop = |point: &&SafePoint| {
-        // While another region is offline, this point may be the bucket's only remaining state.
+        // Keep the point while another region is offline. If that region is lost, this point may be
+        // the only complete state of the bucket.
         let is_source_offline = reach.offline.iter().any(|it| *it != point.region);
         let since_ms = point.as_of_ms.or(point.next_since_ms);
         since_ms.is_some_and(|it| it + DROPPED_AFTER_MS <= now_ms) && !is_source_offline
@@ -312,8 +314,8 @@ impl Worker for SafePoints {
         .await;
     }
 
-    /// Runs with little rest, because the age of a point determines how much data is lost with a
-    /// region.
+    /// Allows the worker to run 90% of the time, because an older safe point means that more data
+    /// is lost with a region.
     fn usual_pace(&self) -> u8 {
         90
     }

@@ -28,16 +28,16 @@ use super::lane::{SMALL_BYTES, SampleStarts};
 use crate::healing::verify::content::base64;
 use crate::placement::moves::Role;
 
-/// How long a partly finished copy waits for a source. Storage nodes keep its fragments open for an
-/// hour.
+/// How long a partly finished copy waits for a source. It is less than the hour for which storage
+/// nodes keep unfinished fragments.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// A shorter timeout for a helper, which may be the only worker that can't reach the source.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of consecutive failures after which a reachable region's fragments are considered
 /// damaged.
 const MAX_FAILURES: usize = 4;
-/// Maximum size of a prefetched blob. These blobs are held outside the memory budget: 64 MiB in a
-/// full lane.
+/// Maximum size of a prefetched blob. Prefetched blobs don't count towards the memory budget, and a
+/// lane's 4096 concurrent copies then hold at most 64 MiB.
 const MAX_PREFETCH_BYTES: u64 = 16 << 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -54,7 +54,8 @@ pub(super) struct Source<'c> {
     blobs: Blobs,
     places: Vec<BlobLocation>,
     may_transfer: bool,
-    /// The transfer permit. The first copy of a turn may transfer without one.
+    /// The permit that limits concurrent transfers. The first copy of each priority may transfer
+    /// without one.
     permit: Option<SemaphorePermit<'c>>,
     reading: Option<(Region, Peekable<BlobStream>)>,
     start: SampleStarts,
@@ -104,8 +105,9 @@ impl<'c> Source<'c> {
     /// Starts the read-ahead of a large blob, if this is its first attempt. Can be cancelled without losing a block.
     pub(super) async fn read_ahead(&mut self) {
         let copying = self.copying;
-        // Skip the read-ahead under a bandwidth limit: the blob may have been deleted, and the
-        // limit counts only bytes that a copy consumes.
+        // Skip the read-ahead under a bandwidth limit. The limit counts only the bytes that a copy
+        // consumes, so bytes that were read ahead for a blob that turns out to be deleted would
+        // escape it.
         let now_ms = copying.metadata.now_ms();
         let mut sources = self.places.iter().map(|it| &it.placement.region);
         let is_limited = sources.any(|it| copying.throttles.rate(it, now_ms).is_some());
@@ -122,7 +124,8 @@ impl<'c> Source<'c> {
         }
     }
 
-    /// On the first attempt, reads a blob of one short block in a batch with others.
+    /// On the first attempt at a very small blob, reads it whole, in one batch with other such
+    /// blobs.
     pub(super) async fn prefetch(&mut self) {
         let Copying { blobs, slot, .. } = self.copying;
         blobs.sort_nearest_first(&mut self.places);
@@ -199,7 +202,8 @@ impl<'c> Source<'c> {
             self.was_suspended = true;
             return Err(SourceError("the worker is paused".to_owned()));
         }
-        // Below this offset, starting over is cheap and frees the slot.
+        // Wait for the source to return only if much has been copied already. Otherwise starting
+        // over is cheap, and failing now lets another copy run.
         let may_wait = self.offset >= SMALL_BYTES;
         let timeout = match self.copying.role {
             Role::Holder => SOURCE_TIMEOUT,

@@ -33,7 +33,8 @@ const STEP: Duration = Duration::from_millis(500);
 /// Backoff for copies that fail after their bytes have crossed the link. A blob that always fails
 /// must not saturate the link.
 const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);
-/// A task for another worker has at most this many copies, and about a third of a lane's window.
+/// Limits of a task for another worker: this many copies, and about a third of the bytes that the
+/// lane may have in progress.
 const MAX_TASK_LEN: usize = 512;
 const TASKS_PER_WINDOW: u64 = 3;
 
@@ -78,12 +79,15 @@ impl Transfers {
         &self.shared.pause
     }
 
-    /// Stops all reads until the next step, after the lease was lost. Large copies are kept,
-    /// because a broken link may also cut off the database. This is safe even if another worker
-    /// copies the same blob, because no two attempts share a generation.
+    /// Stops all reads from the source after the lease was lost, until the next step.
+    ///
+    /// Large copies are not aborted. The lease may have been lost only because a broken link cut
+    /// off the database, and they can resume when it returns. This is safe even if another worker
+    /// copies the same blob meanwhile, because each attempt writes its own fragments.
     pub(super) fn suspend(&self) {
         self.shared.leased.send_replace(None);
-        // Paused copies could not renew their reservations.
+        // End an operator's pause, so that paused copies notice the loss too. Without the lease
+        // they could not renew the reservations of their drives.
         self.shared.pause.set(false);
     }
 
@@ -196,14 +200,15 @@ impl Transfers {
 
     /// Offers the next copies of full lanes to other workers. Copies under a bandwidth limit are
     /// not offered, so that the limit holds for the entire region. Neither are copies that a
-    /// request is waiting for, because a claim would delay them.
+    /// request is waiting for, because waiting for a helper would delay them.
     fn offer(&mut self, metadata: &Metadata) {
         let Some(wanted) = self.offers.wanted(metadata) else {
             return;
         };
         let mut offers = Vec::new();
         let is_shared = |turn| turn != CopyPriority::Awaited;
-        // Without helpers, an offer only delays its copies.
+        // If no helper is active, an offer may only delay its copies, so offer the least urgent
+        // ones.
         let has_helpers = self.offers.are_claimed();
         let take = |backlog: &mut Backlog| match has_helpers {
             true => backlog.take(is_shared, |_| true),
@@ -291,7 +296,8 @@ impl Transfers {
             self.queue.retry_now();
         }
         let copied = match copied {
-            // The error may stem from an earlier term. If not, the next renewal detects the loss.
+            // The copy may have begun under an earlier tenure of the lease, so this does not prove
+            // that the lease is lost now. If it is, the next renewal detects that.
             Err(error @ MetadataError::LeaseLost(_)) => Copied::Failed(error.to_string()),
             copied => copied?,
         };
@@ -303,7 +309,7 @@ impl Transfers {
     }
 }
 
-/// Follows the simulated time of tests.
+/// Returns Tokio's time, which tests can simulate.
 fn now() -> std::time::Instant {
     Instant::now().into_std()
 }

@@ -63,8 +63,8 @@ struct Inner {
     holder: Uuid,
     holder_name: String,
     terms: Terms,
-    /// Ensures that the leases of the embedded database's previous processes are ended once, before
-    /// any lease is acquired.
+    /// The embedded database may still have leases of processes that ran before this one. They are
+    /// ended once, before any lease is acquired.
     stale_leases_ended: OnceCell<()>,
     /// The region whose drives this process's workers maintain. `None` for the first region.
     region: Option<Region>,
@@ -208,7 +208,8 @@ impl Leases {
         {
             return Ok(theirs);
         }
-        // Count the term from before the request, because the database starts it later.
+        // Count the lease's duration from before the request. The database starts counting later,
+        // so the lease always expires here first.
         let requested_at = Instant::now();
         let take = TakeLease {
             name: lease.name.to_string(),
@@ -278,7 +279,8 @@ impl Leases {
             return Ok(None);
         };
         let (left, age) = (Duration::from_millis(row.left_ms), read.elapsed());
-        // A lease with more than a term left was renewed before the clock went back.
+        // If more time is left than a lease can last, the clock has gone back since the renewal.
+        // Don't trust that row.
         let is_theirs = row.holder != self.0.holder && age < left && left <= term;
         Ok(is_theirs.then(|| LeaseState::Theirs {
             holder_name: row.holder_name.clone(),

@@ -58,8 +58,9 @@ impl LeaseGuard {
         worker: &mut dyn Worker,
         context: &RunContext<'_>,
     ) -> LeaseAttempt {
-        // No lease can be taken while the journal is stopped. The status reports that once for all
-        // workers. They don't back off, because repair is urgent afterwards.
+        // While the metadata's journal is stopped, no lease can be taken. Don't count that as this
+        // worker's failure: the status reports it once for all workers, and a backoff would delay
+        // the urgent repairs afterwards.
         if self.generation.is_none() && self.is_journal_stopped() {
             show_standby(context, None);
             return LeaseAttempt::Theirs(Duration::from_secs(1));

@@ -1,7 +1,7 @@
 //! Polls the database once for all idle workers of a process.
 //!
-//! A worker that names its [`Queue`] takes no step while that queue is empty. The poll is only a
-//! hint: while it fails or is late, every worker polls for itself.
+//! A worker that names its [`Queue`] takes no step while that queue is empty. The poll is only an
+//! optimisation: while it fails or is late, every worker polls for itself.
 
 use std::collections::BTreeSet;
 use std::pin::pin;

@@ -172,7 +172,8 @@ impl WorkerTable {
         self.0.lock().orders.insert(name.to_owned(), orders);
     }
 
-    /// Returns a guard to hold from before [`WorkerTable::order`] until that order is saved in the metadata.
+    /// Returns a guard that stops a background read of the stored orders from undoing a new one.
+    /// Hold it from before [`WorkerTable::order`] until that order is saved in the metadata.
     pub fn begin_save(&self) -> impl Send + '_ {
         self.0.lock().saves_begun += 1;
         Save(self)

@@ -1,10 +1,11 @@
-//! Decides when garbage may be deleted: after its grace period, or within seconds while drives are
-//! low on space, but never while a running read needs it.
+//! Decides when garbage (the data of deleted objects) may be deleted: after its grace period, or
+//! within seconds while drives are low on space, but never while a running read needs it.
 //!
-//! Each gateway reports the versions of its long reads, and a time before which none of its other
-//! reads began, including reads that begin after the report ([`GatewayReads`]). A listed version is
-//! kept. Any other version may be deleted if it was removed before the time in every report,
-//! because a read that begins after a removal does not find the version.
+//! Each gateway reports its reads ([`GatewayReads`]). The report lists the object versions of the
+//! long reads, and those versions are kept. For all other reads, including future ones, it gives a
+//! time before which none of them began. An unlisted version may be deleted if it was removed
+//! before that time in every report, because a read that begins after the removal does not find the
+//! version.
 //!
 //! A gateway that stops reporting may be dead, frozen or cut off from the database. Its listed
 //! versions are kept for one grace period. Its reported time delays the other garbage by at most
@@ -34,8 +35,8 @@ pub struct SweepPolicy {
 #[derive(Debug)]
 pub(crate) struct Cutoff {
     taken_at: Instant,
-    /// How long before the end of its grace period garbage is no longer needed, as of `taken_at`. A
-    /// negative value means after the end.
+    /// By how much the grace period could be shortened at `taken_at` without harming a read that is
+    /// not in `being_read`. A negative value means that it must be extended.
     unneeded_ms: i64,
     is_space_low: bool,
     /// The versions that are being read and must be kept.
@@ -154,8 +155,8 @@ impl Cutoff {
     }
 }
 
-/// Returns how long before the end of `grace` garbage is older than a read of age `oldest_read`
-/// plus a safety margin.
+/// Returns by how much `grace` can be shortened so that garbage is still kept for as long as the
+/// oldest read has been running, plus a safety margin.
 fn unneeded_ms(grace: Duration, oldest_read: Duration) -> i64 {
     let kept_for = oldest_read + MARGIN.min(grace / 10);
     // Subtracting 1 rounds `kept_for` up.
@@ -174,14 +175,14 @@ fn is_low_on_space(drive: &Drive) -> bool {
 
 /// A drive is low on space if less than a fiftieth of its capacity is free.
 const LOW_SPACE_DIVISOR: u64 = 50;
-/// How long space still counts as low. The first deletes bring a drive only just above its reserve,
-/// so the early sweep must continue.
+/// How long space counts as low after it was last seen to be low. The first deletes free only a
+/// little space, so deletion without the grace period must continue for a while.
 const STAYS_LOW_MS: u64 = 10 * 60_000;
 /// Safety margin. A removal is timestamped when its transaction begins, but reads still find the
 /// version until it commits.
 const MARGIN: Duration = Duration::from_secs(15);
-/// How long a silent gateway delays deletion. Including the margin, a dead gateway keeps a full
-/// store full for less than a minute.
+/// How long a gateway that has stopped reporting delays deletion. With [`MARGIN`], this keeps the
+/// delay for a full store under a minute.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// A report stays valid for at least this long, however short the grace period is.
 const MIN_REPORT_VALIDITY: Duration = Duration::from_secs(15);

@@ -79,8 +79,8 @@ type DriveMarks = BTreeMap<DriveId, Option<Mark>>;
 /// Which drives a round reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Round {
-    /// Read all drives and mark none, so that startup does not wait for a process that froze with
-    /// the epoch's row locked.
+    /// Read all drives and mark none. Marking needs a lock on the epoch's row, and startup must not
+    /// wait for a frozen process that holds it.
     Check,
     /// Read and mark the drives that are due.
     Mark,
@@ -107,7 +107,8 @@ impl Marker {
         }
     }
 
-    /// Returns once the database holds the drives, and marks them from then on.
+    /// Waits until this database's claim to the drives is granted, and then keeps marking them in
+    /// the background.
     ///
     /// # Errors
     /// See [`MarkError`].
@@ -133,8 +134,8 @@ impl Marker {
         })
     }
 
-    /// Returns whether the database holds the drives, for a read-only process. Writes to neither
-    /// the database nor the drives.
+    /// Returns whether the database has the right to use the drives, for a read-only process.
+    /// Writes to neither the database nor the drives.
     ///
     /// # Errors
     /// If the database can't be read.
@@ -160,9 +161,11 @@ impl Marker {
         }
     }
 
-    /// Returns the pause before the next round. Processes that race for the counters wait for one
-    /// lock, so equal pauses would keep them in step, and each would read all drives in every
-    /// round. The loser's pause is shorter, never longer, so that no mark is late.
+    /// Returns the pause before the next round.
+    ///
+    /// Processes that compete for the same counters wait for one lock and finish together. With
+    /// equal pauses they would collide again, and each would read all drives in every round. So the
+    /// loser takes a random pause. It is shorter than usual, never longer, so that no mark is late.
     pub(super) fn next_pause(&mut self) -> Duration {
         match std::mem::take(&mut self.has_lost_race) {
             true => TICK * (25 + Uuid::new_v4().as_fields().0 % 50) / 100,
@@ -172,8 +175,8 @@ impl Marker {
 
     /// Runs one round, and returns the resulting state of the claim.
     pub(super) async fn round(&mut self, round: Round) -> Result<Claim, MetadataError> {
-        // Read the records before the marks. Only then does a mark below `acknowledged` prove that
-        // the drive was rolled back.
+        // Read the records before the marks. In the other order, a drive could be marked in
+        // between, and its earlier mark would look like a rollback.
         let records = self.marks.records().await?;
         match records.claim {
             Claim::Refused => Ok(Claim::Refused),
@@ -195,8 +198,8 @@ impl Marker {
         let now_ms = metadata.now_ms();
         let age_ms = |drive: &Drive| now_ms.abs_diff(records.of(drive.id).issued_ms);
         let is_own = |drive: &Drive| drive.region == *metadata.region();
-        // When a drive has just become due, also mark those that are half due, so that all drives
-        // converge on one round.
+        // When one drive has just become due, also mark the drives that are halfway to being due,
+        // so that all drives end up being marked in the same round.
         let is_just_due =
             |drive: &Drive| is_own(drive) && (PERIOD_MS..2 * PERIOD_MS).contains(&age_ms(drive));
         let own_ms = match self.marks.fragments.known_drives().iter().any(is_just_due) {
@@ -204,7 +207,8 @@ impl Marker {
             false => PERIOD_MS,
         };
         let is_due = |drive: &Drive| {
-            // A region's own processes come first, so that marks rarely cross between regions.
+            // Wait twice as long for another region's drives, so that its own processes usually
+            // mark them first.
             let due_ms = if is_own(drive) { own_ms } else { 2 * PERIOD_MS };
             round == Round::Check || age_ms(drive) >= due_ms
         };
@@ -216,8 +220,9 @@ impl Marker {
             is_ahead(records, *drive, *mark) && !mutant::active(Mutant::IgnoreDatabaseRollback)
         });
         if let Some((drive, mark)) = ahead {
-            // Usually another process has just issued this mark. Either way, `records` are too old
-            // to use for marking.
+            // The drive's counter is higher than `records` show. Usually another process has just
+            // issued it, and otherwise the database was rolled back. Either way, `records` are too
+            // old to use for marking.
             if !metadata.note_rollback(drive, mark).await? {
                 return Ok(self.marks.records().await?.claim);
             }
@@ -292,8 +297,8 @@ impl Marker {
             marked_drives(&drive_marks).map(|(_, mark)| mark.epoch.number.saturating_add(1));
         let number = later_epochs.fold(records.epoch.number, u64::max);
         if records.claim == Claim::Waiting {
-            // Running gateways serve during the observation, so they must learn now whether writes
-            // have to wait.
+            // Record the restore point before the observation starts. Running gateways keep serving
+            // during it, and must learn now whether to hold back writes.
             if self.observation.is_none() && find_later_epoch(records, &drive_marks).is_none() {
                 self.keep_lost_state(records, &drive_marks, number).await?;
             }
@@ -330,7 +335,8 @@ impl Marker {
         Ok(Claim::Held)
     }
 
-    /// Records a restore point if the journal has a state that this database lacks. It writes to no drive.
+    /// Records a restore point if the journal on the drives has commits that this database has
+    /// lost. A *restore point* lets an operator recover those commits. Writes to no drive.
     async fn keep_lost_state(
         &self,
         records: &MarkRecords,
@@ -340,7 +346,10 @@ impl Marker {
         let (Some(files), metadata) = (&self.marks.journal, &self.marks.metadata) else {
             return Ok(());
         };
-        // Other drives may have been marked after the rollback. A restore or take-over changes the epoch's id.
+        // Estimate the time to which the database went back. Prefer the records of the drives whose
+        // marks are ahead, because other drives may have been marked since the rollback. If the
+        // marks still carry this epoch's id, it was a rollback: a restore or take-over changes the
+        // id.
         let rollback_ms = marked_drives(drive_marks)
             .filter(|(drive, mark)| is_ahead(records, *drive, *mark))
             .map(|(drive, _)| records.of(drive).issued_ms)

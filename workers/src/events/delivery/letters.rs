@@ -159,7 +159,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 self.breaker.failed(began, now, wait);
                 self.status_cell.failed(&refusal.0, self.clock.now_ms());
                 let refusals = self.letters.refused(cursor, now);
-                // Try events first, or a letter that always fails would keep them waiting.
+                // Delay the letter beyond the breaker's pause, so that events are tried first.
+                // Otherwise a letter that always fails would block them.
                 let open_until = self.breaker.open_until.max(now);
                 self.letters.next_check_at = open_until + RETRY.pause(refusals.tries);
                 if now.duration_since(refusals.since) < self.refusal_timeout {

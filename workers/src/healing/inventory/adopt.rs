@@ -49,8 +49,8 @@ impl Inventory {
         if self.metadata.reserve_targets(reserve).await? != Reservation::Made(vec![true]) {
             return Ok(false);
         }
-        // The fragment may have been deleted as a stray before the reservation. A delete after the
-        // reservation makes the update fail.
+        // Check again that the fragment exists, because it may have been deleted as a stray before
+        // the reservation. If it is deleted after the reservation, `settle_debts` fails.
         let expected = FragmentHeader {
             id: fragment.clone(),
             layout: placed.placement.layout,
@@ -72,9 +72,9 @@ impl Inventory {
         Ok(self.metadata.settle_debts(settle).await? == Settlement::Made(vec![true]))
     }
 
-    /// Returns whether the placement's drive lacks the fragment. A drive that is merely offline
-    /// does not count: the other copy is usually left over from a move, and adopting it would undo
-    /// the move.
+    /// Returns whether the drive that the placement names lacks the fragment. A drive that is
+    /// merely offline does not count, except after a restore: the other copy is usually left over
+    /// from a move, and adopting it would undo the move.
     async fn is_lacking(
         &self,
         placed_drive: Option<DriveId>,

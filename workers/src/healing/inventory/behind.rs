@@ -26,12 +26,13 @@ use crate::worker::WorkError;
 /// The state of these comparisons.
 pub(super) struct RollbackChecks {
     marks: Marks,
-    /// Each drive's session, and when it was last seen in that session.
+    /// For each drive, its *session* (a number that changes when its node restarts), and when that
+    /// session was last seen.
     sessions: HashMap<DriveId, (u64, u64)>,
     /// The drives that are being compared.
     passes: BTreeMap<DriveId, Pass>,
-    /// The start of the reconcile state for which a cycle has begun, according to the database and
-    /// to the marks.
+    /// When the reconcile state began, as the database and as `marks` reported it at the start of
+    /// the last cycle. A different value means another restore, which needs a new cycle.
     reconciling_since_ms: [Option<u64>; 2],
     /// When a step last found no drive to compare.
     idle_ms: Option<u64>,
@@ -64,8 +65,8 @@ impl RollbackChecks {
         since_ms.is_some() && !self.reconciling_since_ms.contains(&since_ms)
     }
 
-    /// Records the reconcile state of a new cycle. The marks learn of the database's state a little
-    /// later, and may still show the previous one.
+    /// Records the reconcile state in which a new cycle begins. `marks` caches that state and may
+    /// lag behind the database, so its value is recorded too and does not trigger another cycle.
     pub(super) fn begin_cycle(&mut self, reconcile_pending_since_ms: Option<u64>) {
         let shown = self.marks.status().reconcile_pending_since_ms;
         self.reconciling_since_ms = [reconcile_pending_since_ms, shown];
@@ -116,7 +117,8 @@ impl Inventory {
         behind.plan(online, self.metadata.now_ms())
     }
 
-    /// Returns whether the marks require a comparison now.
+    /// Returns whether a rolled-back drive, a restarted node or a restored database needs a
+    /// comparison now.
     pub(super) fn has_rollback_work(&mut self) -> bool {
         !self.passes().is_empty()
             || self
@@ -238,7 +240,8 @@ impl Inventory {
     }
 }
 
-/// Planning visits every drive, so a running cycle does not do it for each step.
+/// While a cycle runs, drives are checked for a rollback only this often, because the check visits
+/// every drive.
 const PLAN_EVERY_MS: u64 = 1000;
 /// How far back blobs count as recent. A blob's id is generated when its upload begins, which may
 /// be this long before the node stores the fragment.

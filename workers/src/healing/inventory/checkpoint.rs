@@ -43,8 +43,9 @@ impl Inventory {
         checkpoint.is_some_and(|it| it.reconcile_pending_since_ms.is_some())
     }
 
-    /// Returns whether a drive was added since a cycle began after an unconfirmed restore. It may
-    /// be an adopted drive, with fragments that placements lack.
+    /// Returns whether a drive has been added during or since a cycle that began after an
+    /// unconfirmed restore. The restored metadata may not have known that drive, and it may hold
+    /// fragments that count as missing. Another cycle is then needed.
     pub(super) fn has_missed_drive(&self) -> bool {
         let checkpoint = self.checkpoint.as_ref();
         let checkpoint = checkpoint.filter(|_| self.began_in_reconcile());
@@ -100,9 +101,9 @@ impl Inventory {
         FileCheck::of(drives)
     }
 
-    /// Returns the first work under a lease: the rest of an interrupted cycle, a new cycle if one
-    /// is due, or else a pass over the newest blobs. The outage that stopped the previous process
-    /// may have lost the drives' last writes.
+    /// Returns the first work after this process takes the lease: the rest of an interrupted cycle,
+    /// a new cycle if one is due, or else a pass over the newest blobs. That pass is needed because
+    /// the outage that stopped the previous holder may also have lost the drives' last writes.
     pub(super) async fn resume(&mut self) -> Result<Cycle, MetadataError> {
         let text = self.metadata.setting(&self.setting()).await?;
         let pending = self.metadata.reconcile_pending().await?;
@@ -112,7 +113,8 @@ impl Inventory {
         };
         self.last_report.send_replace(saved.last.clone());
         self.saved_ms = self.clock.now_ms();
-        // A cycle that began in the future shows that the clock was wrong, and the next one is due.
+        // If the last cycle seems to have begun in the future, the clock was wrong. Treat the next
+        // cycle as due.
         let age = self
             .saved_ms
             .checked_sub(saved.began_ms)

@@ -75,8 +75,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// Returns whether the blob's id is old enough. An id without a timestamp is not ours, and one
-    /// from the future is not old.
+    /// Returns whether the blob's id is too old to belong to a running write. Returns false for an
+    /// id without a timestamp, which Holdfast did not generate, and for one from the future.
     fn is_old(&self, fragment: &FragmentId) -> bool {
         let now_ms = self.metadata.trusted_ms();
         fragment.blob.made_ms().is_some_and(|made_ms| {

@@ -42,7 +42,7 @@ pub(super) struct Page {
 
 /// How the visit of one drive ended.
 enum DriveOutcome {
-    /// The ids in memory matched the page.
+    /// The ids that were already listed matched the page, so no request was needed.
     Matched,
     /// The drive is done with the page, after at least one request.
     Done,
@@ -98,11 +98,12 @@ impl Page {
 }
 
 impl Inventory {
-    /// Visits the page's drives up to the first that needs a request. A step that fails can be repeated.
+    /// Compares the page's drives in turn, and returns after the first one that needed a request. A
+    /// step that fails can be repeated.
     pub(super) async fn step(&self, cycle: &mut Cycle) -> Result<Progress, WorkError> {
         for drive in cycle.files.step(&*self.store).await {
-            // A skipped drive triggers another cycle as soon as it is online, so an online drive
-            // must not count as skipped.
+            // The drive failed to check its folders. If it is online, it must not count as skipped:
+            // a skipped drive that is online triggers another cycle, so cycles would never end.
             match self.is_online(drive) {
                 true => cycle.report.unchecked.insert(drive),
                 false => cycle.report.skipped.insert(drive),
@@ -249,12 +250,14 @@ impl Inventory {
     }
 }
 
-/// Returns whether the drive must be listed again. A listing that ended before this page was read
-/// is continued only if the page expects more fragments, which were written since.
+/// Returns whether more of the drive's ids must be listed. If the listing reached the drive's end
+/// before this page was read, it is continued only if the page expects more fragments, which must
+/// have been written since.
 fn needs_list(walk: &Walk, page: u64, expected: &BTreeSet<FragmentId>) -> bool {
     let has_grown = walk.listed_for < page && !expected.is_empty();
     walk.ids.is_empty() && (!walk.has_ended || has_grown)
 }
 
-/// Checking the state of every drive for each page would cost pages x drives.
+/// Interval between checks of the drives' states. A check for each page would be too costly with
+/// many drives.
 const REFRESH_DRIVES_MS: u64 = 1000;

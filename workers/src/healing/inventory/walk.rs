@@ -30,7 +30,8 @@ pub(super) fn expected_by(page: &[BlobLocation]) -> Expected {
 #[derive(Debug, Default)]
 pub(super) struct Walks {
     by_drive: BTreeMap<DriveId, Walk>,
-    /// The drives by the blob at which each needs its next visit. A surplus entry only costs a visit.
+    /// The drives, ordered by the next blob that each has listed. An outdated entry is harmless: it
+    /// causes one needless visit.
     queue: BTreeSet<(BlobId, DriveId)>,
 }
 

@@ -1,5 +1,6 @@
-//! Detects idle clients, for the default pace of the repair. Repair rests to leave capacity for
-//! clients, unless they are idle or an object has no redundancy left.
+//! Detects whether clients are idle. By default, the repair pauses between steps to leave drive
+//! capacity for clients. It skips those pauses while clients are idle or an object has no
+//! redundancy left.
 
 use std::time::{Duration, Instant};
 

@@ -46,8 +46,9 @@ impl SpacePressure {
         }
     }
 
-    /// Records the drives that are low on space. Must be called often: a drive whose reserve
-    /// exceeds the limit is reported as full for only a second after a rejected write.
+    /// Records the drives that are low on space. Must be called often: a drive with a large reserve
+    /// rejects writes while more than a tenth is free, and is then reported as full for only a
+    /// second.
     pub(super) fn check(&mut self, mover: &Mover) {
         let (drives, now_ms) = (mover.store.known_drives(), mover.metadata.now_ms());
         self.low_ms

@@ -46,7 +46,8 @@ pub(super) struct Budget {
 }
 
 enum Replacement<'a> {
-    /// The blob is not live, or the placement names the stray itself. The metadata decides.
+    /// No read-back is needed, because the blob is not live or the placement names the stray
+    /// itself. The metadata decides whether the stray is deleted.
     Unneeded,
     /// The replacement has a debt, or one of its drives is offline.
     Unavailable,
@@ -58,8 +59,9 @@ enum Replacement<'a> {
 struct Read {
     /// The position of the stray in its page.
     stray: usize,
-    /// Whether checking the header suffices. A doomed stray was already read back, and on a drive
-    /// that can't delete it reappears in every pass.
+    /// Whether checking the header suffices. It does for a doomed stray, whose replacement was
+    /// already read back. If a drive can't delete that stray, every pass would otherwise read the
+    /// replacement again.
     is_header_enough: bool,
     location: BlobLocation,
     drive: DriveId,
@@ -214,7 +216,9 @@ impl Read {
                 .check_fragment(&self.location, index, self.drive)
                 .await
             {
-                // If the header can be read, this is probably a bad sector. The repair checks again before it acts.
+                // The blocks can't be read. If the header can, the drive is online and probably has
+                // a bad sector, so report the fragment as corrupt. The repair checks it again
+                // before it acts.
                 FragmentCheck::Unreadable(cause) => if_present = FragmentCheck::Corrupt(cause),
                 check => return check,
             }

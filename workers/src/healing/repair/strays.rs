@@ -41,7 +41,8 @@ pub(super) struct StrayPass {
 
 /// The inputs of one step.
 pub(super) struct StrayStep<'a> {
-    /// The cutoff for old copies on the [next drive](StrayPass::next_drive).
+    /// Which strays of the [next drive](StrayPass::next_drive) are old enough to delete. The grace
+    /// period is shorter if that drive is low on space.
     pub(super) cutoff: Cutoff,
     pub(super) mover: &'a Mover,
     pub(super) marks: Option<&'a Marks>,
@@ -176,8 +177,9 @@ impl StrayPass {
     }
 }
 
-/// Deletes the `surplus` strays that the metadata marks as doomed, and finishes the `interrupted`
-/// deletions that block a repair.
+/// Asks the metadata to doom the `surplus` strays, whose replacements are intact, and deletes those
+/// that it dooms. `interrupted` are strays that an earlier pass doomed. Those are also deleted if
+/// they block a repair.
 async fn delete(
     step: &StrayStep<'_>,
     drive: DriveId,
@@ -214,9 +216,12 @@ async fn delete(
     Ok(())
 }
 
-/// Returns the `kept` strays whose deletion was interrupted and whose replacement has since been
-/// lost. The repair can neither use a doomed stray nor write to its drive, which may be the only
-/// drive left. The deletion is therefore finished, provided that k other fragments are present.
+/// Returns the doomed strays among `kept` that block a repair, because their replacement was lost
+/// before they were deleted.
+///
+/// The repair can't read a doomed stray, and can't write that fragment to the stray's drive, which
+/// may be the only possible target. So the stray is deleted after all, provided that K other
+/// fragments are present to rebuild from.
 async fn blocking_a_repair(
     mover: &Mover,
     drive: DriveId,

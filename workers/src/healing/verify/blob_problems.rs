@@ -139,8 +139,8 @@ fn check_live_blob(blob: &BlobAudit, observed: &[ObservedFragment], problems: &m
     if blob.len > 0
         && let Some((placement, layout)) = current(blob)
     {
-        // Restored metadata can still list deleted data that was due for sweeping when the backup
-        // was taken.
+        // Restored metadata can still list the garbage of deleted objects whose fragments were
+        // deleted after the backup. That is not a loss of data.
         let missing = observed
             .iter()
             .filter(|it| it.state == FragmentState::Missing)

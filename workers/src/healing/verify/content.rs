@@ -24,7 +24,7 @@ pub(crate) enum HashOutcome {
     Other(Vec<String>),
     /// The object's data can't be read.
     Unreadable(String),
-    /// There is no stored hash to compare with.
+    /// The object has no stored hash to compare with, or is already listed as lost.
     Nothing,
     /// The data is encrypted with a key that the verification does not have.
     Encrypted,
@@ -238,8 +238,8 @@ struct StoredHashes<'v> {
 impl<'v> StoredHashes<'v> {
     fn of(version: &'v Content, attributes: &'v Attributes) -> Self {
         // The ETag of an object encrypted with a customer key can be checked only with that key.
-        // This includes an empty object, which has no encrypted blob that would reveal the
-        // encryption.
+        // Test the attributes here, because an empty object has no blob whose read would show that
+        // it is encrypted.
         let encryption = attributes.encryption.as_ref();
         let is_keyed = matches!(encryption, Some(Encryption::CustomerKey { .. }));
         let is_hex = |text: &str| {

@@ -3,7 +3,7 @@
 //!
 //! A page is one snapshot of the metadata, and the drives are listed afterwards. On a live store, a
 //! write, repair or sweep may happen in between, so a mismatch is never reported at first sight.
-//! The suspect's rows and fragments are read again individually, and only problems that persist are
+//! That blob's rows and fragments are read again individually, and only problems that persist are
 //! reported.
 //!
 //! A blob's *placement* records which drive holds each of its fragments. A *debt* is a row that
@@ -173,8 +173,8 @@ impl Run<'_> {
                         Listed::No => FragmentState::Missing,
                         Listed::Unknown(reason) => FragmentState::Unreadable(reason),
                     };
-                    // A fragment that is recorded as damaged appears intact unless its blocks are
-                    // read.
+                    // Only a deep verification reads the blocks. At other depths a corrupt fragment
+                    // looks intact, so trust the debt that records it as damaged.
                     let has_debt = blob
                         .debts
                         .iter()
@@ -308,6 +308,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Returns whether the report still lists findings of this kind, and does not only count them.
     fn has_room(&self, problem: &Problem) -> bool {
         let findings = match problem.severity {
             Severity::Broken => &self.report.broken,
@@ -444,8 +445,8 @@ struct Listings {
     /// Drives whose listing of the page is complete.
     listed: HashSet<DriveId>,
     unreadable: HashMap<DriveId, String>,
-    /// If set, fragments are looked up individually. Holds each drive, with the reason if it is
-    /// unreadable.
+    /// If set, the drives were not listed, and each fragment must be looked up individually. The
+    /// map has every drive, with the reason if it is unreadable.
     individual_drives: Option<BTreeMap<DriveId, Result<(), String>>>,
 }
 

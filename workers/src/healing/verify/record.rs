@@ -119,8 +119,8 @@ pub(super) fn new_debts(
     observed.iter().filter_map(debt).collect()
 }
 
-/// The invariants on rows. Bad fragments and a damaged journal have their own findings, which clear
-/// once they are repaired.
+/// The invariants whose violations are recorded as [`Inconsistencies`]. Bad fragments and a damaged
+/// journal are left out: the status reports them separately, until they are repaired.
 const ROW_INVARIANTS: [Invariant; 5] = [
     Invariant::I5,
     Invariant::I6,

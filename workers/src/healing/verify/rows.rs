@@ -113,8 +113,9 @@ impl Run<'_> {
         }
     }
 
-    /// Counts a bucket in pages. Returns whether the count can be trusted. The pages are not one
-    /// snapshot, so a mismatch must occur twice while the counters stay unchanged.
+    /// Counts a large bucket in pages, and returns whether the count can be trusted. A write
+    /// between two pages can distort the count. So a count that differs from the usage counters is
+    /// trusted only if a second count agrees and the counters have not changed meanwhile.
     async fn count_large(&mut self, usage: &mut UsageAudit) -> Result<bool, VerifyError> {
         let first = self.count_in_pages(usage).await?;
         usage.counted = first;

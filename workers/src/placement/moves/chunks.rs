@@ -1,9 +1,9 @@
 //! Keeps the blobs of a *placement set* (the blobs that lie on the same drives) together when they
 //! move.
 //!
-//! If each blob got a random target, every repair would split a set into hundreds, and the
-//! placement index, which has a row for each set, would end up with a set for each blob. So one
-//! choice of targets applies to a *chunk*: consecutive blobs on the same drives, up to a total
+//! The placement index has a row for each set, and is useful only while there are far fewer sets
+//! than blobs. If each blob got a random target, every repair would split one set into hundreds. So
+//! one choice of targets applies to a *chunk*: consecutive blobs on the same drives, up to a total
 //! size.
 
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ pub(crate) type Targets = Vec<(FragmentIndex, DriveId)>;
 /// A cluster with at most this many drives can form only a few thousand sets, so each blob may move
 /// independently.
 const FEW_DRIVES: usize = 16;
-/// A chunk's size is its target's free space divided by this.
+/// A chunk may fill at most this fraction (1/64) of the free space of its fullest target drive.
 const CHUNKS_PER_TARGET: u64 = 64;
 /// Maximum number of chunks that are remembered. Forgetting one only splits a set that is being
 /// moved.
@@ -45,7 +45,8 @@ pub(crate) fn chunk_bytes(drives: &[Drive], targets: &Targets) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct Chunks(HashMap<Key, Chunk>);
 
-/// A placement's drives in order, each with whether its fragment is marked.
+/// Identifies the blobs that can share a chunk: their drives, sorted, each with whether the caller
+/// has *marked* its fragment as one that must move.
 type Key = Vec<(Option<DriveId>, bool)>;
 
 #[derive(Debug)]
@@ -57,8 +58,8 @@ struct Chunk {
 
 impl Chunks {
     /// Returns a blob's targets. These are the targets of its chunk if the blob still fits.
-    /// Otherwise `choose` returns new targets and the size of the new chunk. Blobs share a chunk
-    /// only if their `marked` fragments are on the same drives.
+    /// Otherwise `choose` returns new targets and the size of the new chunk. `marked` are the
+    /// fragments that must move. Blobs share a chunk only if those are on the same drives.
     pub(crate) fn targets(
         &mut self,
         location: &BlobLocation,
@@ -85,8 +86,8 @@ impl Chunks {
         targets
     }
 
-    /// Begins a chunk that sends the next `bytes` of the blobs on the same drives as `location` to
-    /// `targets`.
+    /// Begins a chunk: further blobs on the same drives as `location` also go to `targets`, until
+    /// their fragments add up to `bytes`.
     pub(crate) fn begin(
         &mut self,
         location: &BlobLocation,
@@ -125,7 +126,7 @@ impl Chunks {
     }
 }
 
-/// A placement's key, and the fragment at each position of it.
+/// Returns a placement's [`Key`], and the index of the fragment at each position of that key.
 fn chunk_key(location: &BlobLocation, marked: &[FragmentIndex]) -> (Key, Vec<FragmentIndex>) {
     let indices = (0..=u8::MAX).map(FragmentIndex);
     let drives = location.placement.drives.iter().zip(indices);

@@ -45,7 +45,9 @@ impl Run<'_> {
                 let copy = |&(index, to): &(FragmentIndex, DriveId)| {
                     step(&placed.blob, index, to, Action::Copy)
                 };
-                // The repair rebuilds these. A second rebuild would read `k` fragments again.
+                // Skip fragments that are on an unreadable drive and have a debt. The repair
+                // rebuilds them, and a second rebuild here would read K fragments again for
+                // nothing.
                 let is_under_repair = |step: &Step| {
                     step.from.is_some_and(|it| !self.state(it).readable())
                         && placed.owed.iter().any(|debt| debt.index == step.index)

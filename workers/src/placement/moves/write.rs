@@ -112,9 +112,9 @@ impl Run<'_> {
         rebuilt.map_err(|error| format!("{reason}; {error}"))
     }
 
-    /// Deletes a corrupt fragment that is to be replaced, and returns whether it is gone. It may
-    /// hold good blocks, so it is deleted only after `k` other fragments, or an old copy, were
-    /// fully verified.
+    /// Deletes a corrupt fragment that is to be replaced, and returns whether it is gone. Its
+    /// remaining good blocks may still be needed, so it is deleted only after K other fragments, or
+    /// an old copy of the blob, were fully verified.
     async fn delete_corrupt(&self, placed: &BlobWithDebts, step: Step) -> bool {
         if self.role != Role::Holder || !self.others_are_intact(placed).await {
             return false;
@@ -157,8 +157,9 @@ impl Run<'_> {
         }
     }
 
-    /// Verifies a new fragment before the placement names it: an operator may remove the old drive right afterwards. A
-    /// corrupt one is deleted if no placement names it, and the next attempt writes it again.
+    /// Verifies a new fragment before it is put into the placement, because an operator may remove
+    /// the old drive right afterwards. If the new fragment is corrupt and on a new drive, it is
+    /// deleted so that the next attempt can write it again.
     async fn read_back(&self, location: &BlobLocation, step: Step) -> Result<(), String> {
         let id = location.fragment_id(step.index);
         let check = check_new(&self.blobs, location, step.index, step.to).await;

@@ -25,9 +25,11 @@ struct BlobChecks {
 }
 
 impl BlobChecks {
-    /// Returns the scheme that the blob should move to next. Sufficient redundancy takes priority.
+    /// Returns the scheme (layout and pool of drives) that the blob should move to next, if any.
+    /// Giving every owner enough redundancy comes before matching a storage class.
     fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
-        // A stored owner may have been deleted since, or got another key or policy.
+        // The owner that a check recorded may have been deleted since, or have got another key or
+        // policy. So use the blob's current owners instead, if all of them are known.
         let named = self.checks.iter().flat_map(|check| {
             match check.is_underprotected && !owners.is_truncated {
                 true => owners.known.as_slice(),
@@ -61,7 +63,8 @@ impl Reencoder {
         let moves = self.plan_moves(due, &mut settle).await?;
         for (blob, outcome) in self.move_all(moves).await {
             match self.failure(&blob, outcome) {
-                // Checks that name an owner stay queued, because one move may not satisfy them all.
+                // The move succeeded. If a check names a particular owner, keep the checks queued,
+                // because another owner may need a further move.
                 None if blob.checks.iter().any(|it| it.owner.is_some()) => {}
                 None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
                 Some(reason) => {
@@ -89,7 +92,8 @@ impl Reencoder {
                     let blob = blobs.entry(id).or_insert(BlobChecks { placed, checks });
                     blob.checks.push(check);
                 }
-                // The pending copy to this region may be written in the layout of the former class.
+                // The blob has not been copied to this region yet. That copy may still be written
+                // in the layout of the former storage class, so check again later.
                 None if check.is_owed => settle.postponed.push(postponed(&check)),
                 None => settle.done.push(check.number),
             }
@@ -143,7 +147,7 @@ impl Reencoder {
                 self.handle.moved(blob.placed.len, stored_bytes);
                 None
             }
-            // The next attempt finds out whether it was deleted or got another placement.
+            // The blob was deleted or got another placement. The next attempt finds out which.
             Ok(Outcome::Skipped) => Some("the blob changed meanwhile".to_owned()),
             Ok(Outcome::Blocked(reason)) => Some(reason),
             Ok(Outcome::Unreadable(reason) | Outcome::Refused(reason)) => {
@@ -165,6 +169,6 @@ fn postponed(check: &LayoutCheck) -> (u64, u64) {
 
 /// Number of checks that one step reads.
 const PAGE: usize = 64;
-/// Backoff for failed checks. A class that needs more drives than exist may wait for weeks, with
-/// millions of blobs.
+/// Backoff for failed checks. It grows to an hour, because millions of blobs may wait for weeks if
+/// their storage class needs more drives than exist.
 const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);

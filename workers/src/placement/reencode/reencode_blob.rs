@@ -146,7 +146,8 @@ impl Rewrite<BlobLocation, Outcome> for Move<'_> {
         if let End::Committed { stored_bytes } = end {
             return Ok(Outcome::Moved { stored_bytes });
         }
-        // If the old generation is still current, a target drive was refused.
+        // The move was not committed. If the old generation is still current, no other move or
+        // delete interfered, so the cause is on the target side. Try again later.
         let current = self.metadata.placement(old.blob, old.placement.generation);
         Ok(match current.await? {
             None => Outcome::Skipped,

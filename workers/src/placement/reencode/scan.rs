@@ -1,9 +1,10 @@
 //! Finds objects whose blobs have less redundancy than their policy requires. The scan runs once,
 //! in a store created by an earlier release.
 //!
-//! Earlier releases allow a copied object to share such blobs. Once its source is deleted, the copy
-//! can't be distinguished from an object that predates its policy, so both kinds are queued. The
-//! scan starts when no gateway can create such a copy any more.
+//! In earlier releases, CopyObject shared the source's blobs even if the destination's policy
+//! required more redundancy. Once its source is deleted, such a copy looks the same as an object
+//! that was written before its policy was strengthened. So both kinds are queued for re-encoding.
+//! The scan starts when no gateway of an earlier release is left.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::Bucket;

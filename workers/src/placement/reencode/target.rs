@@ -147,7 +147,8 @@ impl Policies {
         if is_strong_enough && (wanted.is_empty() || suits_one) {
             return None;
         }
-        // An unknown owner may need the blob's current redundancy.
+        // Keep at least the current redundancy if some owners are unknown and may need it, or if an
+        // owner's bucket has history or object lock.
         let may_weaken = !owners.is_truncated && !owners.is_protected;
         requirements
             .best()
@@ -188,6 +189,7 @@ impl OwnerRequirements {
             .map(|requirement| requirement.target.clone())
     }
 
+    /// Raises the failure domain that `target` must survive to the widest that any owner requires.
     fn protecting_all(&self, target: Scheme) -> Scheme {
         let domains = self
             .all
@@ -204,8 +206,8 @@ pub(super) struct JobTargets {
     bucket_policy: String,
     job: u64,
     drives: Vec<Drive>,
-    /// The owners of each blob whose layout differs from that required by the object through which
-    /// the job found it.
+    /// The owners of each blob that may have to move, because its layout does not suit the object
+    /// through which the job found it.
     owners: BTreeMap<BlobId, BlobOwners>,
 }
 
@@ -249,7 +251,8 @@ impl JobTargets {
             return Some(target);
         };
         let requirements = self.policies.requirements(region, blob.len, owners)?;
-        // An unknown owner may need the blob's current redundancy.
+        // If the list of owners is incomplete, an unlisted owner may need the blob's current
+        // redundancy.
         let parity = match owners.is_truncated {
             true => requirements.parity.max(current.m()),
             false => requirements.parity,

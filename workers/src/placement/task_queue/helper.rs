@@ -30,10 +30,11 @@ const LONGEST_REST: Duration = Duration::from_secs(10);
 /// Runs in every worker process of a cluster, without a lease.
 pub struct MoveWorker {
     mover: Mover,
-    /// The workers of this process, if one of them may hold the lease.
+    /// The other workers of this process, to check whether one of them holds the lease.
     local_workers: Option<WorkerTable>,
     last_task: Option<Instant>,
-    /// The pause that the last task's pace requires.
+    /// The pause before the next task. It keeps to the last task's *pace*, the share of the time
+    /// that may be spent working.
     rest: Duration,
     fragments: u64,
     bytes: u64,
@@ -52,8 +53,8 @@ impl MoveWorker {
         }
     }
 
-    /// Makes it take no tasks while one of `workers` holds the lease, because that worker already
-    /// runs tasks at the configured pace.
+    /// Makes the worker take no tasks while one of `workers` holds the lease. This process then
+    /// already runs tasks itself, for the configured share of the time.
     #[must_use]
     pub fn beside(mut self, workers: &Workers) -> Self {
         self.local_workers = Some(workers.table());
@@ -110,7 +111,7 @@ impl Worker for MoveWorker {
         None
     }
 
-    /// Each task has the pace of the worker that posted it.
+    /// Returns 100%, because each task carries the throttle of the worker that posted it.
     fn usual_pace(&self) -> u8 {
         100
     }

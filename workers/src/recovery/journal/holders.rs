@@ -20,21 +20,23 @@ use super::JournalDrives;
 
 /// After this time without progress, other drives get the file too.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Timeout for storing a file. PostgreSQL ends the snapshot of a segment after 30 s without a
-/// statement.
+/// Timeout for storing a file. The segment's database transaction is idle meanwhile, and PostgreSQL
+/// ends it after 30 s without a statement.
 const DEADLINE: Duration = Duration::from_secs(20);
 /// How long a drive that failed or was slow is the last choice.
 const AVOIDED_FOR: Duration = Duration::from_secs(60);
 
-/// Returns whether a drive may store journal files. A full drive stores them in its reserve,
-/// because nothing could be deleted otherwise.
+/// Returns whether a drive may store journal files. A full drive stores them in its reserve.
+/// Deleted data is freed only after the journal has recorded the delete, so a full store could
+/// otherwise never free space.
 pub(super) fn may_hold(drive: &Drive) -> bool {
     drive.state == DriveState::Online || drive.is_full()
 }
 
 /// Adds drives to `chosen` until there are `copies`, on as many nodes and zones as possible. Ties
-/// go to the `preferred` drives, and then always to the same ones, so that fewer combinations of
-/// lost drives break a chain.
+/// go to the `preferred` drives, and then to the lowest ids. A recovery needs every file, so
+/// keeping all files on the same drives means that fewer combinations of lost drives can prevent
+/// it.
 pub(super) fn choose<'d>(
     mut chosen: Vec<&'d Drive>,
     candidates: &[&'d Drive],
@@ -49,7 +51,8 @@ pub(super) fn choose<'d>(
             let on_node = chosen.iter().filter(|it| it.node == drive.node).count();
             let in_zone = chosen.iter().filter(|it| it.zone == drive.zone).count();
             let is_new = !preferred.contains(&drive.id);
-            // A reserve is used only to reach a second node, or when no drive has free space.
+            // Use a full drive's reserve only to reach a second node, or when no drive has free
+            // space.
             (
                 on_node == chosen.len(),
                 is_new && drive.is_full(),
@@ -66,7 +69,8 @@ pub(super) fn choose<'d>(
 }
 
 /// Returns whether copies on `holders` survive the loss of one node, or of one drive if there is
-/// only one node. A region with two nodes or drives continues if only one of them is writable.
+/// only one node. In a region with only two nodes or drives, one copy is enough while the other is
+/// not writable, so that the journal continues.
 pub(super) fn is_enough(holders: &[&Drive], drives: &[Drive]) -> bool {
     let staying = Vec::from_iter(drives.iter().filter(|it| it.state != DriveState::Draining));
     let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
@@ -82,7 +86,8 @@ pub(super) struct Holders {
     region: JournalDrives,
     pub(super) copies: usize,
     avoided: HashMap<DriveId, Instant>,
-    /// The copies of a segment whose last file is not stored yet.
+    /// The files written so far for the current segment, by drive. They are removed if the segment
+    /// is not completed.
     unfinished: Vec<(DriveId, String)>,
 }
 
@@ -115,7 +120,8 @@ impl Holders {
         }
     }
 
-    /// Returns the drives to write to in addition to `counted`.
+    /// Chooses which of the `untried` drives to write to. `counted` are the drives that already
+    /// have the file or are writing it.
     fn next<'d>(&self, counted: &[&'d Drive], untried: &[&'d Drive]) -> Vec<&'d Drive> {
         let mut preferred = untried.to_vec();
         preferred.retain(|it| !self.avoided.contains_key(&it.id));
@@ -175,8 +181,8 @@ impl FileSink for Holders {
                     failure = io::Error::other(format!("drive {drive}: {error}"));
                     vec![drive]
                 }
-                // While no drive has responded, the delay is more likely in this process or its
-                // network.
+                // No drive has responded yet, so the delay is probably in this process or its
+                // network. Keep waiting instead of trying other drives.
                 Ok(None) | Err(_) if stored.is_empty() && began.elapsed() < 3 * STALL_TIMEOUT => {
                     continue;
                 }

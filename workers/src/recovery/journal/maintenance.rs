@@ -35,13 +35,14 @@ const VERIFY_PERIOD: Duration = Duration::from_secs(24 * 3600);
 const MIN_VERIFIED_FILES: usize = 16;
 const TASKS_PER_STEP: usize = 64;
 const TASKS_AT_ONCE: usize = 4;
-/// A backlog of merges must not delay the next check of the copies for long.
+/// Maximum runs that one round merges, so that a backlog of merges does not delay the next check of
+/// the copies for long.
 const RUNS_PER_ROUND: usize = 256;
 
 /// Maintains the journal files of one region.
 pub struct JournalMaintenance {
     region: JournalDrives,
-    /// How long one daily recovery state is kept.
+    /// How long the journal keeps the files for recovering the state of a past day.
     daily_ms: u64,
     round: Round,
     /// The position in the chain at which verification continues.
@@ -82,8 +83,9 @@ enum TaskError {
 }
 
 impl JournalMaintenance {
-    /// Creates the worker for one region. It keeps one recovery state a day for as long as the
-    /// inventory keeps unknown fragments.
+    /// Creates the worker for one region. It keeps one past state of the metadata for each day.
+    /// Those states are kept for as long as the inventory keeps fragments that the metadata does
+    /// not know.
     pub fn new(region: JournalDrives, config: &WorkerConfig) -> Self {
         let seconds = config
             .unknown_age_seconds
@@ -107,7 +109,8 @@ impl JournalMaintenance {
             drives: self.region.drives.drives(),
             ..Round::default()
         };
-        // Read before the drives: every confirmed segment is durable by then.
+        // Read the database's record before listing the drives. Every segment that it shows as
+        // confirmed is then already on the drives.
         let journal = self.region.journal().await?.filter(|it| it.is_current);
         let Some((head, journal)) = journal.and_then(|it| Some((it.head()?, it))) else {
             return Ok(());
@@ -120,7 +123,8 @@ impl JournalMaintenance {
             .map(|it| it.id)
             .collect();
         let mut survey = Survey::take(&*self.region.files, readable).await;
-        // To a rolled-back database, the files of its lost changes look like a side branch.
+        // Check for a rollback of the database before deleting anything. The files with the changes
+        // that it lost would look like an obsolete side branch.
         let is_current = matches!(self.region.is_database_current().await, Ok(true));
         let points = match is_current {
             true => self.region.exchange_points(&survey).await?,
@@ -170,7 +174,8 @@ impl JournalMaintenance {
                 .iter()
                 .filter(|it| it.segment < first && !self.unreadable.contains(*it)),
         );
-        // Until a walk has finished, only an earlier chain allows a recovery.
+        // The current chain can't be recovered from until a walk has finished, so maintain the
+        // files of an earlier chain too.
         if !is_complete && let Ok(earlier) = self.round.survey.plan(u64::MAX) {
             chain.extend(earlier.files);
         }
@@ -242,7 +247,8 @@ impl JournalMaintenance {
         let mut candidates: Vec<&Drive> = drives.iter().filter(|it| may_hold(it)).collect();
         let mut failing = std::mem::take(&mut self.refusing);
         failing.extend(survey.failures.iter().map(|it| it.0));
-        // With too few others, the failing drives are tried, so that the failure is reported.
+        // Avoid the drives that failed, unless too few others are left. Then they are tried again,
+        // so that the failure is reported.
         if candidates.len() >= copies + failing.len() {
             candidates.retain(|it| !failing.contains(&it.id));
         }
@@ -391,7 +397,8 @@ impl Worker for JournalMaintenance {
             .as_ref()
             .map_or(0, |_| self.failed_rounds + 1);
         match self.round.failure.take() {
-            // The first failures usually come from a node that is about to be marked offline.
+            // Report only a lasting failure. The first ones usually come from a node that is about
+            // to be marked offline.
             Some(failure) if self.failed_rounds > 3 => Err(WorkError::Waiting(failure)),
             _ => Ok(Progress::Idle),
         }

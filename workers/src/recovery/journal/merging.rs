@@ -9,8 +9,8 @@ use holdfast_types::DriveId;
 use super::JournalDrives;
 use super::holders::{choose, is_enough, may_hold};
 
-/// Minimum age for merging. Younger segments stay separate, so that a recent mistake can be undone
-/// to the second.
+/// Minimum age for merging. A recovery can stop only at the end of a file, so recent files stay
+/// separate: a recent mistake can then be undone to within seconds.
 pub(super) const MERGE_AGE_MS: u64 = 3 * 3_600_000;
 
 impl JournalDrives {

@@ -21,7 +21,8 @@ use super::holders::{choose, may_hold};
 
 const WRITES_AT_ONCE: usize = 64;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Number of drives whose marks are requested, so that one dead node causes no delay.
+/// Number of drives that are asked for their mark. The first response is used, so one dead node
+/// causes no delay.
 const MARKS_READ: usize = 4;
 
 impl JournalDrives {
@@ -43,8 +44,10 @@ impl JournalDrives {
         Ok(())
     }
 
-    /// Checks that the database is current, and records its open restore points on the drives.
-    /// Otherwise a segment of a database that has lost rows would hide the better state.
+    /// Prepares for this process to write journal segments. Checks that the database has not been
+    /// rolled back, and records its open restore points on the drives. Without those records, a
+    /// recovery would prefer the newer segments of a database that has lost rows to the older,
+    /// complete state.
     pub(super) async fn prepare_to_write(&self) -> Result<(), JournalError> {
         if !self.is_database_current().await? {
             return Err(io::Error::other("the drives are not assigned to this database").into());
@@ -54,8 +57,8 @@ impl JournalDrives {
         Ok(self.publish(&points).await?)
     }
 
-    /// Returns whether the database is current. False after a rollback, even before the marker has
-    /// noticed it.
+    /// Returns whether the database owns the drives and has not been rolled back. It reads the
+    /// marks itself, so it detects a rollback even before the background check does.
     pub(super) async fn is_database_current(&self) -> io::Result<bool> {
         let Some(marks) = &self.marks else {
             return Ok(true);
@@ -70,7 +73,8 @@ impl JournalDrives {
         marks.is_database_current(chosen).await
     }
 
-    /// Gives the database and the drives the newest record of each point. Returns the points that are kept.
+    /// Synchronises the restore points between the database and the drives, so that both have the
+    /// newest record of each. Returns the points that have not expired.
     pub(super) async fn exchange_points(
         &self,
         survey: &Survey,

@@ -33,8 +33,8 @@ const STANDBY_PERIOD: Duration = Duration::from_secs(3);
 const STANDBY_TAKEOVER: Duration = Duration::from_secs(5);
 /// How often the policies are read for the number of copies.
 const POLICY_PERIOD: Duration = Duration::from_secs(30);
-/// Bounds on the rows of a walk in one segment. After a slow step the number shrinks, or another
-/// process would take over during every step.
+/// Bounds on the rows of a walk in one segment. After a slow step the number shrinks. Otherwise the
+/// chain would seem stalled during every step, and another process would take over.
 const MIN_WALK_ROWS: usize = 500;
 const MAX_WALK_ROWS: usize = 64_000;
 
@@ -45,7 +45,8 @@ pub struct JournalWriter {
     holders: Holders,
     step_began: Instant,
     policies_read: Option<Instant>,
-    /// The stamp of another process's segment, and since when work has waited behind it.
+    /// The stamp of the chain's last segment, and when this process first saw changes waiting after
+    /// it. This measures how long the chain has stalled.
     stalled: Option<(u64, Instant)>,
     /// Whether this process has not tried to write a segment yet.
     is_new: bool,
@@ -120,7 +121,8 @@ impl JournalWriter {
         let current = journal.as_ref().filter(|it| it.is_current);
         self.own_stamp
             .take_if(|own| current.is_none_or(|it| it.stamp != *own));
-        // Only a worker deletes old walks, so a gateway adds none to a complete chain.
+        // A gateway walks only if the chain has no complete walk yet. Further walks would pile up,
+        // because only a worker deletes old ones.
         let is_complete = journal
             .as_ref()
             .is_some_and(|it| it.recovery_point().age_ms.is_some());
@@ -145,11 +147,13 @@ impl JournalWriter {
                 return Ok(Progress::Idle);
             }
         }
-        // A database that takes no writes has no new changes either.
+        // Stop retrying while the database rejects writes: no segment could be confirmed, and no
+        // new changes can arise.
         if self.unconfirmed > 1 && self.region.metadata.writable().is_err() {
             return Ok(Progress::Idle);
         }
-        // Changes go first after a failure, because the walk may be its cause.
+        // After a failure, write the changes without a part of the walk, because the walk may have
+        // caused the failure.
         let walks = may_walk && self.unconfirmed == 0;
         let progress = self.write(if walks { self.walk_rows } else { 0 }).await;
         if walks {
@@ -167,7 +171,8 @@ impl JournalWriter {
     /// Returns whether this process writes the next segment: it wrote the last one, or the chain
     /// has stalled.
     fn should_write(&mut self, journal: &RegionJournal) -> bool {
-        // A new process counts the time before its start, or a worker that restarts every few seconds would never write.
+        // A new process also counts the time that the chain stalled before the process started.
+        // Otherwise a worker that restarts every few seconds would never write.
         let age = journal.recovery_point().age_ms.map(Duration::from_millis);
         if self.is_new && age.is_some_and(|it| it >= TAKEOVER) {
             return true;
@@ -184,7 +189,8 @@ impl JournalWriter {
         }
         self.stalled = None;
         let (metadata, name) = (&self.region.metadata, self.name());
-        // The poll raises the floor from which the queue is trimmed.
+        // Poll the queues, although the result is not needed. The poll advances the position from
+        // which this process trims the journal's queue, and no worker polls for a gateway.
         metadata.pending_queues().await?;
         let orders = metadata.worker_orders().await?;
         Ok(!orders.iter().any(|it| it.name == name && it.paused))
@@ -248,8 +254,9 @@ impl JournalWriter {
             .await
     }
 
-    /// Awaits a commit. Commits hang when the standbys are lost, and the leader may fail next. So
-    /// if it hangs, the latest changes are stored as a segment that is never confirmed.
+    /// Awaits a database commit. Commits hang when PostgreSQL's standbys are lost, and its leader
+    /// may fail next. So if this one hangs, the latest changes are stored on the drives anyway, as
+    /// a segment that is never confirmed.
     async fn await_commit<T>(
         &mut self,
         commit: impl Future<Output = Result<T, JournalError>>,
@@ -288,7 +295,8 @@ impl Worker for JournalWriter {
         None
     }
 
-    /// Returns no error, because the runner would pause for up to a minute. The recovery point's age reports failures.
+    /// Never returns an error, because the runner would then pause the worker for up to a minute.
+    /// Failures are logged, and the status shows that the journal is falling behind.
     async fn work(&mut self) -> Result<Progress, WorkError> {
         self.step_began = Instant::now();
         let step = self.step().await;
@@ -310,7 +318,8 @@ impl Worker for JournalWriter {
         self.doing.clone()
     }
 
-    /// Even at a pace of 1 %, new changes wait only five seconds.
+    /// Keeps the pauses short. Even if an operator throttles the worker to 1% of the time, new
+    /// changes wait only five seconds.
     fn longest_rest(&self) -> Duration {
         Duration::from_millis(50)
     }

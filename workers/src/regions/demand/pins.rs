@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::plan::WantedBlob;
 use super::{Demand, MAX_PENDING, evict_and_queue, own_budgets};
 
-/// Time that one step spends listing or releasing, for all pins together. Each pin gets at least
-/// one page.
+/// Time that one step spends listing new pins or releasing removed ones, for all pins together.
+/// Each pin gets at least one page.
 const STEP: Duration = Duration::from_secs(1);
 
 impl Demand {
@@ -27,7 +27,8 @@ impl Demand {
         jobs: Vec<PinJob>,
     ) -> Result<bool, MetadataError> {
         let (deadline, mut has_more) = (Instant::now() + STEP, false);
-        // The space of a released pin becomes free only a few steps later.
+        // The space of a removed pin becomes free only a few steps later. Until then, don't report
+        // other pins as over budget.
         let is_releasing = jobs.iter().any(|it| it.policy().is_none());
         for job in jobs {
             if job.policy().is_none() {

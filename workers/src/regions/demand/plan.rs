@@ -32,8 +32,8 @@ impl Space {
         self.used_bytes.saturating_add(len) <= self.budget_bytes
     }
 
-    /// Frees victims in order until `len` more bytes fit, stopping at a victim read at or after
-    /// `before_ms`. Returns the number freed.
+    /// Subtracts the sizes of `victims`, in order, until `len` more bytes fit. Stops at a victim
+    /// that was read at or after `before_ms`. Returns the number of victims to evict.
     fn free(&mut self, len: u64, victims: &[Victim], before_ms: u64) -> usize {
         let mut count = 0;
         for victim in victims {
@@ -87,7 +87,7 @@ impl Plan {
         let mut dropped = victims.partition_point(|it| it.read_ms == RELEASED_MS);
         let released_bytes = victims[..dropped].iter().map(|it| it.len).sum();
         space.used_bytes = space.used_bytes.saturating_sub(released_bytes);
-        // The budget may have been lowered.
+        // First evict down to the budget, which an operator may have lowered.
         dropped += space.free(0, &victims[dropped..], u64::MAX);
         for wanted in wanted {
             if wanted.len > space.budget_bytes {

@@ -23,14 +23,15 @@ pub(super) struct ReadCounts {
 /// The reads of one blob.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// Reads from other regions since `first_ms`.
+    /// Number of reads since `first_ms` that had to fetch the blob from another region.
     pub(super) count: ReadCount,
     pub(super) first_ms: u64,
     last_ms: u64,
 }
 
 impl ReadCounts {
-    /// Adds reads. A `count` of zero is a read of the region's own copy, which resets the count.
+    /// Adds reads. A `count` of zero means that the blob was read from this region's cached copy,
+    /// and resets the count.
     pub(super) fn record(&mut self, blob: BlobId, count: ReadCount, read_ms: u64) -> &mut Reads {
         let age_ms = read_ms.saturating_sub(self.newer_since_ms);
         if self.newer.len() >= MAX_BLOBS || age_ms >= MAX_AGE_MS {
