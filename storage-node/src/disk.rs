@@ -30,8 +30,8 @@ pub use real::RealDisk;
 #[cfg(feature = "testing")]
 pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival, Transfers};
 
-/// The unit of disk writes in bytes. A write is assumed to affect every page that it touches in
-/// full.
+/// The unit of disk writes in bytes. A write that a power cut interrupts is assumed to be able to
+/// damage the whole of every page that it touches.
 pub const PAGE: usize = 4096;
 
 /// An iterator over a directory's entry names, in batches.
@@ -259,8 +259,9 @@ pub struct VolumeSpace {
 }
 
 impl VolumeSpace {
-    /// Returns the number of inodes available to fragments. Some are reserved for the metadata
-    /// journal, without which nothing can be deleted.
+    /// Returns the number of inodes available to fragments. Some are reserved for the files of the
+    /// metadata journal. Deleting an object needs a journal write, so without them a drive that has
+    /// run out of inodes could never free any.
     pub(crate) fn usable_inodes(self) -> u64 {
         match self.inodes {
             0 => u64::MAX,

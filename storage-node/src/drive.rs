@@ -95,7 +95,8 @@ pub(crate) struct Core {
     /// The identity file's stamp at the time it was verified.
     stamp: Stamp,
     free_bytes: AtomicU64,
-    /// An estimate, like `free_bytes`.
+    /// The inodes left for fragments. Like `free_bytes`, this is the last measurement minus an
+    /// estimate for each write since.
     usable_inodes: AtomicU64,
     retired: RwLock<bool>,
     /// The lock on the identity file, which keeps other processes from opening the drive.
@@ -160,12 +161,14 @@ impl Core {
         if let Some(reason) = self.health.failing() {
             return self.health.set_absent(DriveState::Faulty, reason);
         }
-        // Use the cache on a healthy disk, to avoid a seek every second.
+        // Read the identity file to test the disk. Without recent errors the read may come from the
+        // cache, which avoids a seek every second.
         let cache = match self.health.has_errors() {
             true => Cache::Bypass,
             false => Cache::Use,
         };
-        // SMB's locks are mandatory, so there the drive's own lock denies the read (flock(2)).
+        // `PermissionDenied` is not a fault: on SMB, locks are mandatory, so this process's own
+        // lock on the identity file denies the read (flock(2)).
         if let Err(failure) = identity::probe(&*self.tree.volume, cache)
             && is_disk_fault(&failure)
             && failure.kind() != io::ErrorKind::PermissionDenied
@@ -249,8 +252,8 @@ impl Core {
         Ok(())
     }
 
-    /// Returns whether `len` optional bytes would fit without using the reserve, by the last
-    /// estimate.
+    /// Returns whether twice `len` bytes would fit without using the reserve, by the last estimate
+    /// of the free space. For writes that can be skipped when space is short.
     pub(crate) fn has_spare_space(&self, len: u64) -> bool {
         self.free_bytes.load(Ordering::Relaxed) >= self.config.reserve_bytes.saturating_add(2 * len)
     }
@@ -269,6 +272,7 @@ impl Core {
         }
     }
 
+    /// Queries the file system's free space, and resets the estimates to it.
     fn measure(&self) -> VolumeSpace {
         let space = self.tree.volume.space().unwrap_or_default();
         self.free_bytes
@@ -277,6 +281,7 @@ impl Core {
         space
     }
 
+    /// Takes the lock that serializes the removal of this fragment's file.
     fn removal(&self, id: &FragmentId) -> MutexGuard<'_, ()> {
         let stripe = usize::from(id.blob.as_bytes()[15]) % self.removals.len();
         self.removals[stripe].lock()
@@ -543,7 +548,7 @@ impl LocalDrive {
         }
     }
 
-    /// Advances the clock of the disk call timeout by `time`.
+    /// Reports that `time` has passed to the tracker that times out disk calls.
     pub(crate) fn pass(&self, time: Duration) {
         self.health.calls().pass(time);
     }
@@ -730,9 +735,9 @@ impl LocalDrive {
             Some(Slot::Packed(_)) => small::delete(&core, log, id).await,
             Some(Slot::File) => {
                 let (change, logged) = small::begin_file_change(&core, &log, id).await;
-                // On a full drive, delete even if the intent record could not be logged, because
-                // only a delete frees space. After a crash the index may then list the file until
-                // it is next read.
+                // The intent to remove the file is logged first (see `index::files`). On a full
+                // drive, delete even if that failed, because only a delete frees space. After a
+                // crash the index may then list the file until it is next read.
                 if !self.health.is_full() {
                     logged?;
                 }
@@ -791,7 +796,8 @@ impl Drop for LocalDrive {
 }
 
 /// Returns how many bytes of a fragment are in memory while it is written: all of a small fragment,
-/// or the current and next block of a large one. Longer batches have their own limit.
+/// or the current and next block of a large one. Further blocks that a large fragment's writer
+/// collects are limited separately, in `large::batch`.
 fn held_bytes(header: &FragmentHeader, is_packed: bool) -> u64 {
     if is_packed {
         header.len()

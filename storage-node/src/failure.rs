@@ -1,4 +1,5 @@
-//! Disk errors with the operation that failed. Both determine the drive's new state.
+//! A disk error together with the operation that failed. The drive's new state depends on both: for
+//! example, a failed sync makes it read-only, but a single failed read does not.
 
 use std::fmt;
 use std::io;

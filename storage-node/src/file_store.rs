@@ -4,7 +4,8 @@
 //! The contents are opaque to this crate. The files are created like all files on a drive (written
 //! under a temporary name, synced, renamed, folder synced) and may then be appended to. Failures
 //! affect the drive's state as they do for fragments. The files may use the free space that a full
-//! drive keeps in reserve, because nothing could be deleted without them.
+//! drive keeps in reserve. Deleting an object needs a write to the metadata journal, so a full
+//! store could otherwise never free space.
 //!
 //! A [`DriveFileStore`] belongs to a drive of an open store. [`ReadOnlyFileStore`] reads a drive
 //! that is not open, before a store exists. Both read with a timeout (see `limited`), so a hung
@@ -319,7 +320,8 @@ impl FileWriter for NewFile {
         self.step(&core, |state| match state {
             State::Staged(staged) => staged.write(bytes, len),
             State::Published(file, zeros) => {
-                // It is not read soon, and a direct write with its sync takes a third less CPU time.
+                // Bypass the page cache: appended bytes are not read soon, and a direct write with
+                // its sync takes a third less CPU time.
                 let cache = core.allowed(Cache::Bypass);
                 let written = file.write_pieces(&[Bytes::copy_from_slice(bytes)], len, cache);
                 written.during(Op::Write, &path)?;

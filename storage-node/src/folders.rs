@@ -39,7 +39,7 @@ pub struct FoundDrive {
     pub path: PathBuf,
 }
 
-/// Runs `look`, which accesses files below `root`, with a timeout in case the disk hangs.
+/// Runs `access`, which uses files below `root`, with a timeout in case the disk hangs.
 ///
 /// # Errors
 /// `TimedOut` if the disk does not respond.

@@ -194,7 +194,7 @@ pub fn read_identity(path: &Path) -> Result<DriveIdentity, IdentityError> {
         .unwrap_or_else(|source| Err(IdentityError::Io { location, source }))
 }
 
-/// `path` is for messages only.
+/// Formats an empty volume as a drive. `path` is used only in error messages.
 fn format_volume(
     volume: Arc<dyn Volume>,
     path: &Path,

@@ -105,8 +105,11 @@ pub struct Scrub {
     listed: Option<FragmentId>,
     /// The fragment that is being read, and its next block.
     reading: Option<(FragmentId, u64)>,
+    /// The segment that was last evicted from the page cache. Consecutive small fragments share a
+    /// segment, which is evicted only once for all of them.
     segment: Option<u64>,
     saved: Instant,
+    /// When the next step should run.
     due: Instant,
     is_away: bool,
     /// Whether an operator requested this cycle. If so, only the time share limits its rate.
@@ -301,8 +304,10 @@ impl Scrub {
         })
     }
 
-    /// Starts the requested cycle. A cycle that did not just begin is finished first, because
-    /// regular requests would otherwise keep the scrub from reaching the newest fragments.
+    /// Handles an operator's request for a new cycle. If the running cycle began more than
+    /// `RESTART_WITHIN_MS` ago, it is finished first, at the higher rate, and the request stays
+    /// pending. Otherwise frequent requests would keep the scrub from reaching the newest
+    /// fragments.
     fn start_requested_cycle(&mut self, now_ms: u64) {
         self.is_urgent = true;
         if let Some(LoadedCursor { cursor, .. }) = &self.loaded
@@ -534,7 +539,9 @@ fn verified_since(cursor: &Cursor, next: Option<&FragmentId>, now_ms: u64) -> u6
     let Some(next) = next else {
         return cursor.now.began_ms;
     };
-    // A fragment can't be older than its blob, and ids increase with time.
+    // `next` was last known to be intact when it was written or when the previous cycle verified
+    // it, whichever is later. It was not written before the timestamp in its blob's id. Later
+    // fragments have later timestamps, and were verified later.
     let made_ms = next.blob.made_ms().unwrap_or(0);
     let before_ms = cursor.before.as_ref().map_or(0, |before| {
         before
@@ -556,8 +563,8 @@ const CYCLE_SHARE: (u64, u64) = (3, 4);
 const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
 /// The assumed mean fragment length until one has been read.
 const UNKNOWN_FRAGMENT_BYTES: u64 = 1 << 20;
-/// A request restarts a cycle that is younger than this. Each worker of a cluster forwards the same
-/// request.
+/// A request restarts a cycle that is younger than this, instead of queueing another one. Each
+/// worker of a cluster forwards the operator's request, and these copies must result in one cycle.
 const RESTART_WITHIN_MS: u64 = 60_000;
 /// Ids that are listed at once.
 const PAGE: usize = 500;

@@ -83,8 +83,8 @@ impl StoreConfig {
     pub const LOCAL: &str = "local";
     /// The minimum and maximum of `packed_bytes`.
     pub const PACKED_BYTES: (u64, u64) = (segment::SHORT_UP_TO, segment::LONG_UP_TO);
-    /// 14 days. If 0.1% of the data is corrupted per year, a longer period starts to reduce
-    /// durability.
+    /// 14 days. Assuming that 0.1% of the data is corrupted per year, a longer period leaves damage
+    /// unrepaired for long enough to reduce durability.
     pub const DEFAULT_SCRUB_PERIOD_SECONDS: u64 = 14 * 24 * 3600;
     /// The minimum and maximum scrub period. A shorter one would monopolize the drive, and a longer
     /// one would be useless.
@@ -408,8 +408,9 @@ impl LocalStore {
         true
     }
 
-    /// Reports a drive with the class that the metadata records for it. Call it before a drive is added, so that the
-    /// drive is never seen in another class.
+    /// Sets the class that the store reports for a drive, as recorded in the metadata. Call it
+    /// before the drive is added, so that the drive is never reported with the default class by
+    /// mistake.
     pub fn set_class(&self, id: DriveId, class: DriveClass) {
         let mut known = self.known.lock();
         let mut classes = self.classes.lock();
@@ -449,7 +450,8 @@ impl LocalStore {
             .collect()
     }
 
-    /// The length of these blocks, if they are valid and their fragment is long enough for [`LocalStore::splice`].
+    /// Returns the total length of these blocks if [`LocalStore::splice`] can serve them: the range
+    /// is valid, and the fragment is long enough to have its own file.
     pub fn splice_len(&self, header: &FragmentHeader, first: u64, count: u64) -> Option<usize> {
         check_range(header, first, count).ok()?;
         let lens = (first..first + count).map(|number| header.block_len(number) as usize);
@@ -573,7 +575,8 @@ impl FragmentStore for LocalStore {
         if step.is_ok() || !drive.is_index_damaged() {
             return step;
         }
-        // A small index is rebuilt at once, and the caller need not skip the drive.
+        // The check found the index damaged. Rebuild it and try again. A small index is rebuilt
+        // within the timeout, so the caller need not skip the drive.
         let damaged = Arc::clone(&drive);
         let rebuild = tokio::task::spawn_blocking(move || damaged.refresh());
         let _in_time = tokio::time::timeout(REFRESH_TIMEOUT, rebuild).await;

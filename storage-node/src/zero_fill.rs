@@ -13,12 +13,13 @@ use holdfast_types::Buffer;
 use crate::disk::{Cache, DiskFile, PAGE};
 use crate::drive::Core;
 
-/// A hard disk writes this in the time of two seeks.
+/// The most zeros that are written at once. A hard disk writes this much in the time of two seeks.
 const MAX_AHEAD_BYTES: u64 = 2 << 20;
 /// A shorter log gets no zeros, and a longer one gets at most its own length, so an idle store
 /// takes little space.
 const MIN_LOG_BYTES: u64 = 256 << 10;
-/// Writing a longer append twice would cost about as much as the seeks that it saves.
+/// A longer append triggers no zeros. Its space would be written twice, first as zeros and then as
+/// data, which would cost about as much as the seeks saved.
 const MAX_APPEND_BYTES: u64 = 1 << 20;
 
 /// How far one log file has been filled.

@@ -87,7 +87,8 @@ pub struct RemoteStore {
     shared: Arc<Shared>,
     /// The generation of the lease under which fragments are written and deleted.
     generation: Option<u64>,
-    /// The region whose drives are shown, or `None` for all regions.
+    /// The region to which this handle's lists of drives and nodes are restricted, or `None` for
+    /// all regions.
     region: Option<Region>,
     /// See [`FragmentStore::for_slow_writes`].
     writes_slowly: bool,
@@ -155,7 +156,7 @@ impl RemoteStore {
         }
     }
 
-    /// Returns a view of the store that shows only the drives of one region.
+    /// Returns a handle to the same store that lists only the drives of one region.
     #[must_use]
     pub fn in_region(&self, region: Region) -> Self {
         Self {
@@ -164,8 +165,8 @@ impl RemoteStore {
         }
     }
 
-    /// Returns a view for a process in `region`, whose nodes spool the blocks that it reads from
-    /// other regions.
+    /// Returns a handle for a process in `region`. The blocks that it reads from other regions are
+    /// cached in the spool on that region's nodes.
     #[must_use]
     pub fn spooling_in(&self, region: Region) -> Self {
         Self {
@@ -174,13 +175,14 @@ impl RemoteStore {
         }
     }
 
-    /// Returns the drives of the regions that this view does not show.
+    /// Returns the drives outside the region to which this handle is restricted.
     pub fn drives_elsewhere(&self) -> Vec<Drive> {
         let drives = Arc::clone(&self.shared.drive_states.read().drives);
         let hidden = drives.iter().filter(|drive| !self.shows(&drive.region));
         hidden.cloned().collect()
     }
 
+    /// Whether this handle lists the drives and nodes of `region`.
     fn shows(&self, region: &Region) -> bool {
         self.region.as_ref().is_none_or(|own| own == region)
     }
@@ -202,8 +204,9 @@ impl RemoteStore {
         drop(links);
     }
 
-    /// Sets members from a metadata read that started at `began`, unless a later read has finished
-    /// first. The later read may include a node that was just added.
+    /// Sets the members from a metadata read that started at `began`. Does nothing if a read that
+    /// started later has already set them, because that read may include a node that was just
+    /// added.
     pub fn set_members_as_of(&self, members: Members, began: Instant) {
         let mut as_of = self.shared.members_as_of.write();
         if *as_of <= Some(began) {
@@ -365,8 +368,9 @@ impl RemoteStore {
         }
     }
 
-    /// Sends a node its current problems, or an empty list if it is intact. A failure is not
-    /// reported, because the node's previous assessment expires.
+    /// Sends a node its current problems, or an empty list if it is intact. The node uses them to
+    /// answer health probes. A failure to send is ignored: the node's previous assessment expires,
+    /// so it does not keep reporting itself intact.
     #[boxed]
     pub async fn assess(&self, node: &NodeView, problems: Vec<String>) {
         let link = self.shared.links.read().get(&node.node).cloned();
@@ -628,7 +632,8 @@ impl FragmentStore for RemoteStore {
         let states = Arc::clone(&self.shared.drive_states.read());
         let node = states.drives.iter().find(|it| it.id == drive);
         node.is_none_or(|drive| {
-            // If a responding node reports a hung disk, that report is trusted.
+            // A drive is not lost if only this process is cut off from its node, while others reach
+            // it. If the node responds and reports a hung disk, that report is trusted.
             let is_cut_off = states.on_offline_nodes.contains(&drive.id);
             !(is_cut_off && members.reached_by_others.contains(&drive.node))
         })

@@ -37,7 +37,8 @@ pub(crate) const STORED: &str = "holdfast-stored";
 pub(crate) const WAITED: &str = "holdfast-waited";
 /// The generation of the lease under which a fragment is written or deleted.
 pub(crate) const GENERATION: &str = "holdfast-generation";
-/// Marks a write that may pause for [`SLOW_WRITE_PAUSE`]: a copy that is throttled, or waits for another region.
+/// Marks a write whose body may pause for up to [`SLOW_WRITE_PAUSE`]. Copies between regions use
+/// it, because they may be throttled or wait for their source region.
 pub(crate) const SLOW_WRITE: &str = "holdfast-slow-write";
 pub(crate) const SLOW_WRITE_PAUSE: Duration = Duration::from_secs(3600);
 /// When a delete expires, as `SESSION/MS`: the node's session id and the milliseconds since that
@@ -67,7 +68,8 @@ pub struct NodeView {
     pub drives: Vec<Drive>,
     /// The space on the drives' file systems, counting each file system once.
     pub space: Space,
-    /// The number of the node's drives minus the number of its disks.
+    /// The number of the node's drives minus the number of independent disks that they are on. It
+    /// is above 0 if drives share a disk.
     #[serde(default)]
     pub surplus_drives: usize,
     /// Folders that could become drives.
@@ -120,11 +122,13 @@ pub struct SpoolUsage {
     pub miss_bytes: u64,
 }
 
-/// The query string of a poll. Without it, a node of release 0.23 expects no [`Assessment`], and
-/// can report itself intact.
+/// The query string of a poll, which announces that this release sends an [`Assessment`]. A node of
+/// release 0.23 waits for an assessment only if it has seen this string. Otherwise it may report
+/// itself intact without one.
 pub(crate) const ASSESSES: &str = "assesses=";
 
-/// A worker's message that tells a node whether it is intact.
+/// A worker's message that tells a node whether it is *intact*: it has its drives, the gateways
+/// reach it, and no fragment waits to be rebuilt on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assessment {
     /// The session id of the node start that was assessed.

@@ -125,8 +125,9 @@ impl NodeApi {
             )));
         };
         let segments: Vec<&str> = path.split('/').collect();
-        // A process of any epoch may read the node's status and the marks, from which it learns
-        // that it must stop.
+        // Some requests skip the epoch check. A process with an outdated database must be able to
+        // read the node's status and the drives' marks (their rollback counters), because that is
+        // how it learns that it must stop. Certificate requests skip the check too.
         let is_open = matches!(
             (&head.method, &segments[..]),
             (&Method::GET, ["node"] | ["drives", _, "mark"])

@@ -34,6 +34,8 @@ pub(super) fn read(file: &File, pieces: &mut [Buffer], offset: u64) -> io::Resul
     directly(file, || preadv(file, &mut slices, offset))
 }
 
+/// Runs `call` with `O_DIRECT` set on the file. Returns 0 bytes if direct I/O is refused or
+/// interrupted.
 fn directly(file: &File, call: impl FnOnce() -> Result<usize, Errno>) -> io::Result<usize> {
     if fcntl_setfl(file, OFlags::DIRECT).is_err() {
         return Ok(0);

@@ -27,10 +27,11 @@ use rustix::pipe::{SpliceFlags, splice};
 use super::spindle::Spindle;
 use super::{Cache, Disk, DiskFile, NamePages, Stamp, Volume, VolumeSpace, direct};
 
-/// A batch covers a few directory blocks, each of which may cost a seek.
+/// Names in one batch of a directory listing. A batch covers a few directory blocks, each of which
+/// may cost a seek.
 const NAMES_PER_PAGE: usize = 256;
-/// Linux truncates longer advice to the device's read-ahead or maximum request size. The block
-/// layer merges the pieces again.
+/// Length of one `fadvise` request for a prefetch. Linux truncates a longer one to the device's
+/// read-ahead or maximum request size. The block layer merges adjacent requests again.
 const ADVICE_BYTES: u64 = 128 << 10;
 
 /// A local directory.
@@ -319,7 +320,8 @@ impl DiskFile for RealFile {
         }
     }
 
-    /// ZFS and NFS refuse the flag, so they keep their own caching.
+    /// Probes the page cache with a one-byte `RWF_NOWAIT` read. ZFS and NFS refuse that flag, so on
+    /// them the result is always `false`, and reads use their caches.
     fn is_first_read(&self, offset: u64) -> bool {
         let mut byte = [0];
         let slices = &mut [IoSliceMut::new(&mut byte)];
@@ -332,7 +334,8 @@ impl DiskFile for RealFile {
         is_missing
     }
 
-    /// This advice starts the write-back of dirty pages, and does not wait for it. The next sync reports its errors.
+    /// `POSIX_FADV_DONTNEED` starts the write-back of dirty pages, and does not wait for it. The
+    /// next sync reports any write error.
     fn write_back(&self, range: Range<u64>) {
         let len = NonZeroU64::new(range.end - range.start);
         let _turn = self.spindle.as_deref().map(Spindle::write_back_turn);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{major, minor};
 
-/// Half a rotation takes 4.2 ms at 7,200 rpm.
+/// A sync that takes this long counts as slow. Half a rotation takes 4.2 ms at 7,200 rpm.
 const SLOW_SYNC: Duration = Duration::from_millis(3);
 const MAX_SCORE: u8 = 8;
 const HARD_DISK_SCORE: u8 = 6;

@@ -27,8 +27,9 @@ const STEP_BYTES: usize = 1 << 20;
 const UNDERSIZED: u64 = 8;
 /// Number of undersized segments that are tolerated without merging.
 const UNDERSIZED_LEFT: usize = 8;
-/// A checkpoint of the index lists every segment, so compaction triggers one only if that frees
-/// this many bytes per segment.
+/// A segment that the index's last checkpoint still needs can be compacted only after a new
+/// checkpoint. A checkpoint lists every segment, so its cost grows with their number. Compaction
+/// requests one only if the drive is full, or if the victims total this many bytes per segment.
 const FREED_BYTES_PER_SEGMENT: u64 = 1 << 10;
 
 /// The state of a running compaction.
@@ -229,6 +230,8 @@ impl Appender {
         Ok(())
     }
 
+    /// Returns whether a segment other than `victim` may still hold the record that `tombstone`
+    /// deletes.
     fn is_needed(&self, tombstone: &Tombstone, victim: u64) -> bool {
         self.segments
             .range(tombstone.oldest..=tombstone.newest)
@@ -260,8 +263,8 @@ impl Appender {
         usage::drop_unneeded_tombstones(&mut self.segments, Some(victim));
     }
 
-    /// Updates a fragment's `oldest` segment after `victim` was removed, leaving only the current
-    /// record.
+    /// A fragment's `oldest` is the first segment that may hold a record of it. If that was the
+    /// removed `victim`, sets it to the segment of the current record.
     fn forget_older(&self, id: &FragmentId, victim: u64) {
         if let Ok(Some(packed)) = self.core.packed(id)
             && packed.oldest == victim

@@ -31,8 +31,8 @@ impl Damage {
         }
     }
 
-    /// Returns the drive's status reason while it counts as damaged. The text is constant, because
-    /// each change is written to the metadata.
+    /// Returns the drive's status reason while it counts as damaged. The text omits the current
+    /// count, because each change of the text causes a write to the metadata.
     pub(super) fn reason(&self, now: impl FnOnce() -> Instant) -> Option<String> {
         (self.damaged_until? > now()).then(|| {
             format!(

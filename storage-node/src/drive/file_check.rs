@@ -1,8 +1,9 @@
 //! Compares a drive's index with its folders, in steps that the caller requests.
 //!
-//! Opening every file would cost a seek each, and the folders are not in the index's order. So the hashes of all names
-//! in the folders and in the index are combined by XOR into buckets, where matching names cancel out. Only the files
-//! in the other buckets are opened. A concurrent write or delete costs a few such opens, and never a wrong result.
+//! Opening every file would cost a seek each, and the folders are not in the index's order. So the
+//! hashes of all names in the folders and in the index are combined by XOR into buckets. A name
+//! that is in both cancels out. Only the files whose bucket is not zero, the *suspects*, are
+//! opened. A concurrent write or delete causes a few needless opens, but never a wrong result.
 //!
 //! Cost: one listing of each folder, up to two passes over the index, one open for each segment, and half a byte of
 //! memory for each file. The contents of files are left to the scrub.
@@ -286,13 +287,14 @@ impl Differences {
     }
 }
 
-/// The duration of a step. It equals a worker's longest pause, so that the worker's throttle
-/// applies to the drive.
+/// The duration of a step. The calling worker throttles itself by pausing between steps, for at
+/// most this long. With longer steps the throttle could not limit the load on the drive.
 const STEP: Duration = Duration::from_millis(250);
 const INDEX_PAGE: usize = 2000;
 /// About this many files are opened for each difference.
 const FILES_PER_BUCKET: u64 = 8;
-/// Enough for the inventory and a few verifications. An evicted check restarts at its next step.
+/// Unfinished checks that a drive keeps: enough for the inventory worker and a few verifications.
+/// An evicted check restarts at its next step.
 const MAX_CHECKS: usize = 4;
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 

@@ -96,7 +96,8 @@ impl Health {
     }
 
     pub(crate) fn state(&self) -> (DriveState, String) {
-        // Unresponsiveness takes precedence, because all other conditions were detected earlier.
+        // Unresponsiveness takes precedence. The other conditions come from disk calls that
+        // returned earlier, so they may be out of date.
         if let Some(reason) = self.calls.unresponsive_reason() {
             return (DriveState::NotResponding, reason);
         }
@@ -286,8 +287,8 @@ impl Health {
     }
 }
 
-/// Formats the warning in whole percent, because each change of a reason is written to the
-/// metadata.
+/// Formats the warning about few free inodes. It is rounded to whole percent, because each change
+/// of a drive's reason text causes a write to the metadata.
 fn low_inodes(percent: u128) -> String {
     format!("{}less than {} % are free", Drive::LOW_INODES, percent + 1)
 }

@@ -111,6 +111,7 @@ impl Inner {
 
 impl Index {
     /// Returns the result of [`Index::get`] if that needs no disk access, or else `None`.
+    /// `Some(None)` means that the fragment is known to be absent.
     pub(super) fn peek(&self, id: &FragmentId) -> Option<Option<Slot>> {
         self.inner.read().peek(id)
     }

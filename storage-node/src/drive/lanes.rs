@@ -18,15 +18,17 @@ const OPERATIONS_AT_ONCE: usize = 16;
 /// Limit on pending write bytes for a stalled drive. Further fragments go to another drive or
 /// become pending repairs.
 const MAX_PENDING_BYTES: usize = 64 << 20;
-/// A drive counts as stalled when a disk call takes this long. Unlike the timeout for an
-/// unresponsive drive, this does not grow with the bytes written, because memory is fixed.
+/// A drive counts as stalled when a disk call takes this long. The timeout for an unresponsive
+/// drive (see `outstanding`) grows with the bytes written. This one does not, because it protects a
+/// fixed amount of memory.
 const STALL_TIME: Duration = Duration::from_secs(10);
 
 /// The concurrency and memory limits of one drive.
 #[derive(Clone)]
 pub(crate) struct Lanes {
     pub(super) reads: Arc<Semaphore>,
-    /// Separate, so that reads of cached blocks do not wait behind these seeks.
+    /// Prefetches have their own lane, so that reads of cached blocks do not wait behind their
+    /// seeks.
     pub(super) prefetches: Arc<Semaphore>,
     pub(super) writes: Arc<Semaphore>,
     held_bytes: Arc<AtomicU64>,

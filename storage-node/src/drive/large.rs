@@ -24,8 +24,8 @@ use crate::failure::{Context, Failure, Op};
 use crate::format::fragment_file::{self, ENTRY_LEN, Geometry, HEAD_LEN};
 use crate::format::u64_at;
 
-/// Shorter reads come from slow clients or range requests, and benefit from the kernel's
-/// read-ahead.
+/// Minimum length of a read that uses direct I/O. Shorter reads come from slow clients or range
+/// requests, and benefit from the kernel's read-ahead.
 const MIN_DIRECT_READ_BYTES: u64 = 256 << 10;
 
 /// Returns the folder of a fragment's file, chosen by the last byte of the blob id, which is
@@ -69,7 +69,7 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
 
 /// Removes a fragment from the index if its file is missing, so that it is no longer listed and can
 /// be written again. No write can start while the index has the fragment, and no delete can run
-/// under the lock. A missing file was therefore removed externally.
+/// while the removal lock is held. A missing file was therefore removed by another program.
 pub(super) fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
     let _removal_lock = core.removal(id);
     let is_missing = matches!(core.slot(id), Ok(Some(Slot::File)))
@@ -161,7 +161,8 @@ fn open_blocks(
     let expected = Geometry::of(header);
     if first == 0 && cache == Cache::Use && file.is_first_read(0) {
         core.time_missing_head(&*file);
-        // The first blocks follow a short table, so one seek serves them and the head.
+        // If the checksum table fits into one page, the first blocks directly follow the *head*
+        // (the header page and that page). One prefetch then loads both with a single seek.
         if expected.block_at(0) == 2 * HEAD_LEN as u64 && core.reads_seek() {
             file.prefetch(0..expected.end_of_blocks(count));
         }

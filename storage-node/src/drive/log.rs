@@ -140,6 +140,7 @@ impl Drop for Log {
 /// The segment that is appended to.
 pub(super) struct Active {
     pub(super) segment: u64,
+    /// The segment's random id, which each of its records repeats.
     pub(super) generation: u64,
     file: Arc<dyn DiskFile>,
     path: String,
@@ -147,6 +148,7 @@ pub(super) struct Active {
     pub(super) tail: u64,
     /// The headers of its records, or `None` if the segment gets no summary.
     heads: Option<Vec<u8>>,
+    /// Tracks the zeros that are written ahead of `tail` on a hard disk.
     zeros: ZeroFill,
 }
 

@@ -22,7 +22,8 @@ pub(super) const LIMIT: Duration = Duration::from_secs(30);
 /// Bytes that even a slow, busy disk writes per second. The timeout grows with the unsynced bytes
 /// at this rate, because a sync writes them all and other calls wait for it.
 const MIN_WRITE_RATE: u64 = 16 << 20;
-/// The maximum extension of the timeout. Much of the unsynced data has already been written back.
+/// The most that unsynced bytes add to the timeout. Their count overstates the work of a sync,
+/// because the kernel has already written much of the data back.
 const MAX_TIMEOUT_EXTENSION: Duration = Duration::from_secs(270);
 
 /// The outstanding disk calls of one drive.

@@ -149,8 +149,9 @@ fn rebuild<'r>(
     let mut is_writable = is_writable;
     if let Err(failure) = index::discard(&owner.tree) {
         health.record(&failure, &owner.tree.counters);
-        // Continue only if the drive is now read-only. Changes under an old checkpoint would make
-        // the next opening load a wrong index.
+        // The old checkpoint could not be removed. Continue only if that error has made the drive
+        // read-only. If the drive changed while the old checkpoint exists, the next opening would
+        // load a wrong index.
         if !health.is_broken() {
             return Err(Unusable::Failed(failure));
         }
@@ -263,7 +264,8 @@ impl<'r> Replay<'r> {
     }
 
     fn apply(&mut self, number: u64, contents: scan::Contents) -> Result<(), Failure> {
-        // The checkpoint has the counts of the segment that its horizon is in.
+        // If the checkpoint's horizon is in this segment, keep the checkpoint's counts of its live
+        // records, and update only its length and damage.
         let (len, is_damaged) = (contents.segment.len, contents.segment.is_damaged);
         let segment = self.segments.entry(number).or_insert(contents.segment);
         (segment.len, segment.is_damaged) = (len, is_damaged);
@@ -292,7 +294,8 @@ impl<'r> Replay<'r> {
                     oldest = older.oldest;
                 }
             }
-            // The note of the file's removal was torn.
+            // The fragment had its own file before this put. The file was removed, but a crash tore
+            // the note that recorded the removal.
             Some(Slot::File) => self.files = self.files.saturating_sub(1),
             None => {}
         }
@@ -316,13 +319,14 @@ impl<'r> Replay<'r> {
         Ok(())
     }
 
-    /// Returns the segment and length of the live record that a tombstone deletes. After a
-    /// checkpoint the tombstone itself usually has this information, which saves a random read for
-    /// each delete.
+    /// Returns the segment and length of the live record that a tombstone deletes. If the
+    /// checkpoint covers that record, both values are usually taken from the tombstone itself. That
+    /// saves an index lookup on the disk for each delete.
     fn deleted_by(&self, it: &Tombstone, at: Position) -> Result<Option<(u64, u32)>, Failure> {
         let is_covered = (self.horizon).is_some_and(|horizon| it.newest < horizon.segment);
         if is_covered && it.deleted_len > 0 && !self.index.is_recent(&it.id) {
-            // A tombstone that compaction moved already took effect at its original position.
+            // A tombstone's `horizon` is the position at which it was first written. At any other
+            // position it is a copy made by compaction, and the original has already taken effect.
             return Ok((it.horizon == at).then_some((it.newest, it.deleted_len)));
         }
         Ok(match self.index.get(&it.id)? {
@@ -354,6 +358,7 @@ impl<'r> Replay<'r> {
         self.index.set_counts(self.files, packed);
     }
 
+    /// Checks on the disk whether each file in `changing` exists, and corrects the index.
     fn check_changing(&mut self) -> Result<(), Failure> {
         for id in self.changing.drain() {
             let path = large::path(&id);

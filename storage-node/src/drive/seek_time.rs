@@ -11,14 +11,16 @@ use std::time::{Duration, Instant};
 use super::Core;
 use crate::disk::DiskFile;
 
-/// Below the shortest seek with its rotational delay.
+/// A cache miss that takes less than this counts as fast. No hard disk completes a seek and its
+/// rotational delay in this time.
 const QUICK_MISS: Duration = Duration::from_micros(1500);
-/// A fast miss adds this to the score, and a slow miss subtracts 1. Busy flash has mostly slow
-/// misses, but a hard disk has hardly any fast ones.
+/// A fast miss adds this to the score, and a slow miss subtracts 1. The drive counts as flash while
+/// the score is above 0. A fast miss weighs more because it is the stronger evidence: busy flash
+/// has mostly slow misses, but a hard disk has hardly any fast ones.
 const QUICK_SCORE: u8 = 12;
 const MAX_SCORE: u8 = 3 * QUICK_SCORE;
-/// Reading a header separately to time it costs a hard disk a seek. So on a drive that seeks, only
-/// a sample is timed after this many misses.
+/// The first this many misses are all timed. After that, a drive that seeks times only one miss in
+/// `SAMPLE_EVERY`, because the separate read for the timing costs a hard disk an extra seek.
 const FIRST_MISSES: u64 = 8;
 const SAMPLE_EVERY: u64 = 32;
 

@@ -124,8 +124,8 @@ impl Segment {
     }
 }
 
-/// Marks sampled tombstones as unneeded if all their segments are gone. With `removed`, checks only
-/// the tombstones whose range includes that segment.
+/// Marks a sampled tombstone as unneeded if no segment in its range exists any more. If `removed`
+/// names a segment that was just removed, checks only the tombstones whose range includes it.
 pub(super) fn drop_unneeded_tombstones(
     segments: &mut BTreeMap<u64, Segment>,
     removed: Option<u64>,

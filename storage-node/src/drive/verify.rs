@@ -115,7 +115,9 @@ impl LocalDrive {
         }
     }
 
-    /// Records damage that the scrub found. Unlike a read, it also counts a fragment that can't be read.
+    /// Adds a fragment that the scrub found corrupt to the drive's count of damaged fragments. An
+    /// ordinary read counts only bad checksums and headers, whereas the scrub also counts a
+    /// fragment that fails with an I/O error.
     pub(crate) fn record_corrupt(&self, id: &FragmentId) {
         self.health.record_damage(id);
     }

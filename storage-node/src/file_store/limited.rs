@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use super::OpenFile;
 use crate::timeouts;
 
-/// The read-ahead in bytes. Record headers are tiny, and each access with a timeout costs a thread.
+/// The read-ahead in bytes. The journal's reader makes many tiny reads of record headers, and each
+/// disk access with a timeout starts a thread.
 const WINDOW: usize = 256 << 10;
 
 /// Runs a disk access, and fails if it times out.

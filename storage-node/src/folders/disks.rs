@@ -1,8 +1,10 @@
-//! Which disks a folder is on, so that folders that fail together are not counted as separate drives.
+//! Finds the disks that a folder is on, so that folders that fail together are not counted as
+//! separate drives.
 //!
-//! Folders share their space if they are on one file system, or in one btrfs or ZFS pool: every subvolume and dataset has
-//! a device number of its own. They also fail together if a block device lies under both, as under partitions, logical
-//! volumes and RAID arrays. Sysfs shows that, except for the devices of a ZFS pool.
+//! Folders share their space if they are on one file system, or in one btrfs or ZFS pool. Pools
+//! need their own check, because every subvolume and dataset has its own device number. Folders
+//! also fail together if one block device lies under both, as with partitions, logical volumes and
+//! RAID arrays. Sysfs reveals those devices, except for a ZFS pool.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -113,8 +115,9 @@ fn pool_of(path: &Path) -> Option<Kind> {
     pool_in(&String::from_utf8_lossy(&mounts), mount_id.trim())
 }
 
-/// A line is `ID PARENT MAJOR:MINOR ROOT MOUNT_POINT OPTIONS [TAGS] - TYPE SOURCE OPTIONS`, with spaces in
-/// names escaped (proc(5)).
+/// Returns the btrfs or ZFS pool of the mount `mount_id`. A line of `mountinfo` is `ID PARENT
+/// MAJOR:MINOR ROOT MOUNT_POINT OPTIONS [TAGS] - TYPE SOURCE OPTIONS`, with spaces in names escaped
+/// (proc(5)).
 fn pool_in(mountinfo: &str, mount_id: &str) -> Option<Kind> {
     let mut lines = mountinfo.lines();
     let line = lines.find(|line| line.split(' ').next() == Some(mount_id))?;

@@ -73,7 +73,8 @@ impl FileSystems {
         let _late = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
     }
 
-    /// Records a new drive that was just written to.
+    /// Records the disk of a new drive. There is no timeout, so call it only for a drive that has
+    /// just responded to a write.
     pub fn add(&self, drive: DriveId, path: &Path) {
         if let Ok(disk) = disk_of(path) {
             self.known().insert(drive, disk);
@@ -89,7 +90,7 @@ impl FileSystems {
         self.0.known.lock()
     }
 
-    /// Whether two drives are on one disk.
+    /// Whether any two of the known drives share a disk.
     pub fn are_shared(&self) -> bool {
         let known = self.known();
         count_disks(known.values().collect()) < known.len()

@@ -26,8 +26,8 @@ pub struct NewDrive {
     pub others: Vec<Drive>,
     /// Whether it may be on the file system of the data folder, or on the disk of another drive.
     pub may_share_disk: bool,
-    /// Whether to accept a drive of this store that holds data but is missing from restored
-    /// metadata.
+    /// Whether to accept a drive of this store that holds data but is not in the metadata. That
+    /// happens when the metadata was restored from a backup older than the drive.
     pub may_adopt: bool,
 }
 
@@ -220,7 +220,9 @@ fn refuse_shared(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(
         .iter()
         .filter(|other| other.state != DriveState::NotResponding)
         .map(|other| (Path::new(&other.path), other.state.readable()));
-    // The empty mount point of an offline drive is on the system's file system, whose disk may well have a drive.
+    // The path of an offline drive may be an empty mount point on the system's file system. Another
+    // partition of the system's disk can still be a valid new drive. So for an offline drive,
+    // reject only the same file system, not the same disk.
     let is_shared = |&(other, is_mounted): &(&Path, bool)| {
         disk_of(other).is_ok_and(|it| it == own || is_mounted && it.shares_disk_with(&own))
     };

@@ -35,8 +35,8 @@ const DAMAGED: u64 = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) drive: DriveId,
-    /// The identity file's inode number. It detects a copy of the drive, whose files may be from
-    /// different moments.
+    /// The identity file's inode number. It differs on a file-by-file copy of the drive. The
+    /// checkpoint is then not used, because the files may have been copied at different moments.
     pub(crate) inode: u64,
     /// See [`super::run::RunId`].
     pub(crate) index: u64,

@@ -40,7 +40,7 @@ const MAGIC: &[u8; 8] = b"HFIDXRUN";
 const VERSION: u64 = 1;
 const REMOVED: u32 = 0;
 const FILE: u32 = 1;
-/// 12.8 bits for each key.
+/// Keys per 64-bit word of the Bloom filter, which gives each key 12.8 bits.
 const KEYS_PER_WORD: u64 = 5;
 const BITS_SET_PER_KEY: u32 = 5;
 
@@ -127,10 +127,11 @@ const fn mix(value: u64) -> u64 {
     value ^ (value >> 31)
 }
 
-/// A run's identity. Flushes are numbered from 1, and a merged run holds consecutive ones.
+/// A run's identity. Flushes are numbered from 1, and the run holds the entries of the flushes
+/// `first..=last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RunId {
-    /// Random, and new each time the index is rebuilt.
+    /// The id of the index. It is random, and changes each time the index is rebuilt.
     pub(crate) index: u64,
     pub(crate) first: u64,
     pub(crate) last: u64,
@@ -169,7 +170,7 @@ impl RunId {
     }
 }
 
-/// A run's trailer, which determines all other offsets in the file.
+/// The counts and lengths in a run's trailer. All offsets in the file follow from them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) id: RunId,
@@ -270,7 +271,8 @@ impl Shape {
         trailer
     }
 
-    /// The shape that `trailer` claims, if it fits a file of `file_len` bytes. [`Shape::is_tail`] verifies it.
+    /// Decodes a trailer, or returns `None` if its values do not fit a file of `file_len` bytes.
+    /// The checksum is verified later, by [`Shape::is_tail`].
     pub(crate) fn decode(id: RunId, trailer: &[u8; TRAILER_LEN], file_len: u64) -> Option<Self> {
         let field = |at| Some(u64_at(trailer, at)).filter(|value| *value <= file_len);
         let shape = Self {
@@ -286,7 +288,8 @@ impl Shape {
         fits.then_some(shape)
     }
 
-    /// Whether `tail` has this version, identity and shape, and is intact.
+    /// Whether `tail` (the fences, filter and trailer) matches its checksum, and its trailer has
+    /// the current version and the values of `self`.
     pub(crate) fn is_tail(&self, tail: &[u8]) -> bool {
         let (fences, rest) = tail.split_at(self.fences_len());
         let (filter, trailer) = rest.split_at(self.filter_len);

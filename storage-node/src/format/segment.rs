@@ -22,8 +22,9 @@
 //! exceeds [`SHORT_UP_TO`] and begins on a page boundary. A version 2 segment may also end with a
 //! summary (`summary.rs`).
 //!
-//! A tombstone whose horizon is in segment 0 deletes nothing. It encodes a [`FileNote`], which
-//! older releases ignore.
+//! No segment has the number 0, so a tombstone whose horizon is in segment 0 deletes nothing. A
+//! [`FileNote`] is encoded as such a tombstone, so that older releases, which do not know notes,
+//! ignore it.
 //!
 //! "Synced up to" is the durable length of the segment when the record was written. Records before
 //! the highest such value were acknowledged. Later records may be torn and unacknowledged.
@@ -255,7 +256,8 @@ pub(crate) fn encode_note(out: &mut Vec<u8>, origin: RecordOrigin, note: &FileNo
     encode_as_tombstone(out, origin, &note.id, note.files, [0, flags, 0, 0]);
 }
 
-/// `number` takes the place of the blob's length, which older releases do not read in a tombstone.
+/// Encodes a tombstone or a note. `number` is the tombstone's `deleted_len` or the note's `files`.
+/// It is stored in the header's blob length, which older releases do not read in a tombstone.
 fn encode_as_tombstone(
     out: &mut Vec<u8>,
     origin: RecordOrigin,

@@ -22,8 +22,8 @@ use crate::disk::PAGE;
 
 /// The length of a summary's trailer in bytes.
 pub(crate) const TRAILER_LEN: usize = 40;
-/// Maximum total length of the heads. A segment of tiny records gets no summary, which would take
-/// half of it.
+/// Maximum total length of the heads. A segment with more gets no summary. Its records are tiny, so
+/// a copy of their heads could nearly double its size.
 pub(crate) const MAX_HEADS_BYTES: usize = 4 << 20;
 const MAGIC: &[u8; 8] = b"HFSUMMRY";
 
@@ -44,8 +44,9 @@ const fn padded_len(heads_len: usize) -> usize {
     (heads_len + TRAILER_LEN).next_multiple_of(PAGE)
 }
 
-/// Returns the summary's length if `trailer` is valid for this segment and `file_len`. Clients do
-/// not know the generation, so a payload cannot forge a trailer.
+/// Returns the summary's length if `trailer` is valid for this segment and `file_len`. A segment
+/// without a summary may end with a client's data. That data cannot pass as a trailer, because
+/// clients do not know the segment's random `generation`.
 pub(crate) fn len(trailer: &[u8; TRAILER_LEN], generation: u64, file_len: u64) -> Option<usize> {
     let heads_len = usize::try_from(u64_at(trailer, 24)).ok();
     let len = padded_len(heads_len.filter(|len| *len <= MAX_HEADS_BYTES)?);

@@ -15,14 +15,14 @@ use super::request_body::OutgoingBody;
 use super::{RemoteStore, RequestError};
 use crate::message::{PROTOCOL, io_error};
 
-/// Short, because an operator is waiting for the response.
+/// Timeout for a scrub request. It is short because an operator is waiting for the response.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(5);
-/// Well below Prometheus' 10 s for a scrape.
+/// Timeout for the drives' counters. It is well below Prometheus' default scrape timeout of 10 s.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RemoteStore {
-    /// The counters and scrub positions of the drives that this store shows. Nodes that do not respond in time are
-    /// left out.
+    /// Returns the counters and scrub progress of the drives in this store's region, or of all
+    /// drives if it has none. Nodes that do not respond in time are left out.
     #[boxed]
     pub async fn drive_stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
         let mut links: Vec<Arc<Link>> = self.shared.links.read().values().cloned().collect();
@@ -33,7 +33,8 @@ impl RemoteStore {
                 let response = timeout(STATS_TIMEOUT, link.read_json("stats")).await;
                 let mut drives: Vec<(DriveId, DriveStats, ScrubProgress)> =
                     response.ok().and_then(Result::ok).unwrap_or_default();
-                // A node also reports removed drives, and copies of another node's.
+                // Keep only the drives that the metadata records on this node. A node also reports
+                // drives that were removed from the store, and copies of another node's drives.
                 drives.retain(|it| {
                     self.link(it.0)
                         .is_ok_and(|owner| owner.name() == link.name())

@@ -1,9 +1,9 @@
 //! Combines the drives that the metadata records with the state that the nodes report.
 //!
-//! The record alone decides a drive's node, region and class, so all processes agree. A copy of a
-//! disk has the same identity but older contents. If another node presents a recorded drive, that
-//! is therefore reported as a conflict, and the node is never used for the drive. Only an operator
-//! changes the record.
+//! The metadata alone decides a drive's node, region and class, so all processes agree. A cloned
+//! disk has the same identity as the original but older contents. So if a node reports a drive that
+//! is recorded on another node, that is reported as a conflict, and the reporting node is never
+//! used for the drive. Only an operator can move a drive to another node in the metadata.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -121,7 +121,8 @@ impl DriveStates {
         states
     }
 
-    /// The drives of one region. Idle workers read them several times a second, so they share one list.
+    /// Returns the drives of one region. The list is cached, because even idle workers request it
+    /// several times a second.
     pub(super) fn drives_in(&self, region: &Region) -> Arc<Vec<Drive>> {
         if self.regions.keys().all(|it| it == region) {
             return Arc::clone(&self.drives);
@@ -136,8 +137,9 @@ impl DriveStates {
 }
 
 /// Returns the node's latest status, or the reason why it counts as offline. A node also counts as
-/// offline if its region differs from the one recorded for its drives, because its fragments may no
-/// longer be in the region that reports assume.
+/// offline if it was started in another region than the one recorded for its drives. The machine
+/// may have been moved, and its fragments would then be counted for a region that does not have
+/// them.
 pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView>, String> {
     let view = link.view()?;
     let is_misplaced = |recorded: &&Drive| {

@@ -141,7 +141,7 @@ async fn send(
     tokio::time::timeout(BODY_DEADLINE, read_body(response.into_body())).await?
 }
 
-/// Enough for the longest file at 1 Mbit/s.
+/// Timeout for a response body. It is enough for the longest file at 1 Mbit/s.
 const BODY_DEADLINE: Duration = Duration::from_secs(150);
 
 async fn read_body(body: Incoming) -> io::Result<Bytes> {

@@ -114,7 +114,8 @@ impl NodeClock {
         }
     }
 
-    /// Returns the node's clock value `passed` after the reading, as a header.
+    /// Returns what the node's clock shows once `passed` has elapsed since this reading, as the
+    /// header value `SESSION/MS`.
     fn after(self, passed: Duration) -> HeaderValue {
         let ms = self.running_ms.saturating_add(passed.as_millis() as u64);
         let text = HeaderValue::from_str(&format!("{}/{ms}", self.session));
@@ -199,8 +200,9 @@ impl Link {
                     had_failed
                 });
             }
-            // A saturated link delays the response, but a node whose blocks still arrive is not
-            // offline.
+            // The poll timed out, but blocks from the node kept arriving meanwhile. The network is
+            // saturated and the node is not offline, so this failure never counts as more than the
+            // first.
             Err(_) if started.elapsed() >= POLL_TIMEOUT && received_bytes() > received_before => {
                 state.failed = state.failed.max(1);
             }
@@ -301,7 +303,7 @@ impl Link {
         }
     }
 
-    /// Sends `GET /v1/WHAT` and parses the JSON response.
+    /// Sends `GET /v1/{endpoint}` and parses the JSON response.
     pub(super) async fn read_json<T: DeserializeOwned>(
         &self,
         endpoint: &str,
@@ -313,7 +315,7 @@ impl Link {
         self.json(response).await
     }
 
-    /// Sends `POST /v1/WHAT` with a JSON body and parses the JSON response.
+    /// Sends `POST /v1/{endpoint}` with a JSON body and parses the JSON response.
     pub(super) async fn post_json<T: DeserializeOwned>(
         &self,
         endpoint: &str,

@@ -1,10 +1,11 @@
 //! Reads and writes the drives of a node in the same process, without the network.
 //!
-//! The node is still polled over the network, which authenticates both sides. Its drives are used
-//! directly only while the last poll of the member's address returned the node's random session id.
-//! A cloned, removed or revoked machine therefore loses access to its own drives, as it does to all
-//! others. Each read and write still passes the node's checks against outdated databases and former
-//! lease holders.
+//! The node is still polled over the network, which authenticates both sides. A poll returns the
+//! node's *session id*, a random number chosen at each start. The drives are used directly only
+//! while the last poll of the address in the metadata returned the session id of this process's own
+//! node. So a machine that is a clone, was removed or had its certificate revoked cannot use even
+//! its own drives. Each direct read and write still passes the node's checks against outdated
+//! databases and former lease holders.
 
 use std::sync::{Arc, Weak};
 

@@ -19,7 +19,8 @@ use super::request_body::OutgoingBody;
 use crate::frame::{CHECKSUM_LEN, FrameError, Frames, checksum};
 use crate::message::{BAD_BLOCKS, STORED, describe, fragment_path, io_error};
 
-/// For a shorter fragment, opening spare connections is not worth the handshakes.
+/// A read of a fragment of at least this length opens spare connections to a distant node, for the
+/// reads that will follow. For a shorter fragment they are not worth the handshakes.
 const LONG_FRAGMENT_BYTES: u64 = 1 << 20;
 
 /// The blocks of a read, with `None` for each damaged block.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use holdfast_types::Region;
 
 const SAMPLES: usize = 16;
-/// If this much was read since the last request, the process's own load may explain a delay.
+/// The process counts as busy if it read this much from the node since the last status request. Its
+/// own traffic may then explain a slow response.
 const BUSY_BYTES: u64 = 1 << 20;
 const BUSY_REQUESTS_PER_SAMPLE: u32 = 32;
 /// From this round-trip time on, connections are opened in advance.
@@ -23,9 +24,10 @@ pub(super) struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// Records a round trip. `received_bytes` is the total read from the node. Samples are replaced
-    /// more slowly under load. Otherwise an overloaded gateway would mistake nearby nodes for far
-    /// ones and throttle its reads.
+    /// Records a round trip. `received_bytes` is the total read from the node so far. While the
+    /// process is busy, up to `BUSY_REQUESTS_PER_SAMPLE` round trips are merged into one sample, so
+    /// the samples from before the load are kept longer. Otherwise an overloaded gateway would
+    /// mistake nearby nodes for distant ones and throttle its reads.
     pub(super) fn record(&mut self, took: Duration, received_bytes: u64) {
         let is_busy = received_bytes >= self.received_bytes + BUSY_BYTES;
         self.received_bytes = received_bytes;

@@ -38,7 +38,8 @@ use crate::spool::{
 const RENEW_EVERY: Duration = Duration::from_millis(250);
 const _: () = assert!(4 * RENEW_EVERY.as_millis() <= CLAIM_TIMEOUT.as_millis());
 
-/// How long a node may deliver nothing to this process, unless the request waits for another reader.
+/// How long a node may send nothing to this process before it counts as failed. A lookup that waits
+/// for another reader's claim gets `LONGEST_WAIT` in addition.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
 /// Timeout for one request to a node that keeps delivering. Many readers of one chunk share that
@@ -66,8 +67,10 @@ struct SpoolNode {
 
 #[derive(Default)]
 struct NodeState {
+    /// The ids of the claims that this process holds on the node.
     held: HashSet<u64>,
-    /// The next renewal, without its `held`.
+    /// What the next renewal message will report. Its list of held claims is filled in when it is
+    /// sent.
     next_renewal: Renewal,
     is_renewing: bool,
     delivered_at: Option<Instant>,
@@ -158,9 +161,9 @@ impl Spool for RemoteSpool {
 }
 
 impl SpoolNode {
-    /// Runs a request, and skips the node for a while if it fails or the node delivers nothing. A
-    /// node that is merely busy is waited for, because otherwise each of its readers would read
-    /// across the link.
+    /// Runs a request. If it fails, or the node sends this process nothing for `silence`, the node
+    /// is skipped for `COOLDOWN`. A node that is only busy is waited for, up to `DEADLINE`.
+    /// Skipping it would make each of its readers fetch the same blocks from the other region.
     async fn unless_failing<T>(
         &self,
         silence: Duration,
@@ -262,7 +265,7 @@ impl SpoolNode {
         self.state.lock().failed_at = Some(Instant::now());
     }
 
-    /// Changes the state, and starts the renewals that report it.
+    /// Changes the state, and starts the task that sends renewals to the node if it is not running.
     fn update_state(self: &Arc<Self>, change: impl FnOnce(&mut NodeState)) {
         let mut state = self.state.lock();
         change(&mut state);

@@ -1,17 +1,18 @@
-//! *Fences*: rejects deletes that arrive too late.
+//! Rejects deletes that arrive too late. A drive's *fence* is the lowest lease generation whose
+//! deletes it still accepts.
 //!
 //! The workers that move fragments share one lease, whose generation rises each time it is acquired
 //! (`workers/src/placement/moves.rs`). A frozen holder could wake up and delete a fragment that its
-//! successor has just written. Their writes and deletes therefore carry the generation. A drive
-//! records the highest generation under which anything was written, and rejects deletes with a
-//! lower one. Only one holder at a time moves fragments, so this costs one small file per drive and
-//! generation instead of a field in each fragment.
+//! successor has just written. The workers' writes and deletes therefore carry the generation. A
+//! drive records the highest generation under which anything was written to it, and rejects deletes
+//! with a lower one. Only one holder at a time moves fragments, so one small file per drive is
+//! enough, and no fragment needs a field for the generation.
 //!
 //! A request can also be delayed: a network that recovers may deliver a request that its sender has
-//! long since abandoned and retried. Each delete therefore carries an expiry time on the node's own
-//! clock. It also carries its send time. A delete that is older than the fragment that it finds was
-//! meant for an earlier fragment, and is rejected. The send time is accurate to one round trip, and
-//! no worker can delete a fragment and write it back within that time.
+//! long since abandoned and retried. Each delete therefore carries an expiry time and its send
+//! time, both on the node's own clock. If the fragment was written after the send time, the delete
+//! was meant for an earlier fragment with the same id, and is rejected. The send time is accurate
+//! to one round trip, and no worker can delete a fragment and write it back within that time.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
@@ -36,8 +37,9 @@ pub(crate) struct Fences {
     written: Mutex<RecentWrites>,
 }
 
-/// Fragments that were recently moved here, and when each write began. Other fragments have new
-/// ids, so no delete can be older than they are.
+/// The fragments that were recently written under a lease, and when each write began. Only such
+/// writes (moves and repairs) can reuse the id of a deleted fragment. An upload uses new ids, so no
+/// earlier delete can name its fragments.
 #[derive(Default)]
 struct RecentWrites {
     at_ms: HashMap<(DriveId, FragmentId), u64>,

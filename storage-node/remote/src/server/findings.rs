@@ -82,9 +82,10 @@ impl ScrubReport for Findings {
     }
 }
 
-/// A worker records a batch in one transaction. Concurrent scrubs may each add one more.
+/// A scrub waits while this many findings are queued. A worker records them in one transaction.
+/// Concurrent scrubs may each exceed the limit by one.
 const BATCH: usize = 500;
-/// How long a scrub waits before it repeats its step.
+/// How long a scrub waits for a worker to collect the findings. It then repeats its step.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

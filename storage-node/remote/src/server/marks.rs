@@ -39,8 +39,8 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    /// Refuses a request that names an older or foreign epoch. Releases before 0.5.0 and tools that work
-    /// without a database name none.
+    /// Refuses a request that names an older or foreign epoch. A request without an epoch is
+    /// admitted, because releases before 0.5.0 and tools that work without a database send none.
     pub(super) async fn admit(
         &self,
         store: &Arc<LocalStore>,

@@ -37,7 +37,9 @@ pub struct NodeConfig {
     pub folders: Vec<PathBuf>,
     /// Whether several drives may share one disk.
     pub may_share_disk: bool,
-    /// Whether an empty folder replaces the drive that was there. Safe only where a folder is never an unmounted disk.
+    /// Whether a folder that is found empty is automatically made a new drive, in place of the
+    /// drive that was there. This is safe only where an empty folder cannot be the mount point of
+    /// an unmounted disk.
     pub replaces_empty_drives: bool,
     /// The node's name and zone, and the settings of its drives.
     pub store: StoreConfig,

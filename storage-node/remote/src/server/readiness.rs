@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::message::Assessment;
 
-/// How long a probe or an assessment stays valid. Another worker takes over within 50 s.
+/// How long a probe or an assessment stays valid. If the assessing worker dies, another takes over
+/// within 50 s, before the last assessment expires.
 const VALID_FOR: Duration = Duration::from_secs(60);
 
 /// Limits logging, because an assessment counts fragments and thus changes constantly during a
@@ -35,6 +36,7 @@ fn is_recent(at: Option<Instant>) -> bool {
 }
 
 impl Readiness {
+    /// Records that the node was probed, and returns whether a recent assessment found it intact.
     pub(super) fn probe(&self) -> bool {
         let mut state = self.0.lock();
         state.probed_at = Some(Instant::now());

@@ -1,12 +1,13 @@
 //! A node's part of its region's [spool](holdfast_types::spool), which caches blocks read from
 //! other regions.
 //!
-//! Each chunk is a sparse file in a drive's `staging/`, which is never synced and is removed when
-//! the drive is next opened. The [`index`] is in memory. The node verifies nothing: it passes the
-//! checksums from the uploading reader to the other readers.
+//! A *chunk* is a fixed-size range of a blob. Each chunk is a sparse file in a drive's `staging/`
+//! folder. The file is never synced, and is removed when the drive is next opened. The [`index`] is
+//! in memory. The node verifies nothing: it passes the checksums from the uploading reader to the
+//! other readers.
 //!
-//! A *chunk* is a fixed-size range of a blob. The first reader that misses a block gets a *claim*
-//! to fetch and upload it. The block is *pending* for other readers until then.
+//! The first reader that misses a block gets a *claim*: it must fetch the block from the other
+//! region and upload it here. Until then the block is *pending* for other readers.
 
 mod index;
 

@@ -18,10 +18,11 @@ const SECTOR: usize = 512;
 pub(super) struct Medium {
     pub(super) serial: u64,
     pub(super) capacity_bytes: u64,
-    /// Only reported: no operation consumes an inode.
+    /// The inode count that `space` reports. No simulated operation consumes an inode.
     pub(super) total_inodes: u64,
     pub(super) free_inodes: u64,
     pub(super) powered: bool,
+    /// Incremented by each power cycle or kill. Handles from an earlier boot fail.
     pub(super) boot: u64,
     pub(super) operations: u64,
     pub(super) cut_at: Option<u64>,

@@ -84,7 +84,8 @@ pub(in crate::drive) fn discard(tree: &Tree) -> Result<(), Failure> {
     let mut runs = tree.list(INDEX)?;
     runs.retain(|name| RunId::parse(0, name).is_some());
     if !runs.is_empty() {
-        // An older release deletes the checkpoint without a sync.
+        // An older release may have deleted the checkpoint without a sync. Make that deletion
+        // durable first, or a crash could bring back a checkpoint whose runs are gone.
         tree.sync_folder(STAGING)?;
     }
     runs.iter().try_for_each(|name| tree.remove(INDEX, name))

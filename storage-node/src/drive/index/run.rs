@@ -87,7 +87,8 @@ impl Run {
         count_up_to(firsts, width, &key.0[..width]).saturating_sub(1) as u64
     }
 
-    /// Looks up a key for which [`Run::may_have`] returned `true`.
+    /// Looks up a key for which [`Run::may_have`] returned `true`. Returns `None` if the run has no
+    /// entry for it, and `Some(None)` if the entry records a removal.
     pub(super) fn get(&self, key: &Key) -> Result<Option<Option<Slot>>, Failure> {
         let number = self.page_of(key);
         let mut buffer;

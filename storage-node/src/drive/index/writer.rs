@@ -144,8 +144,8 @@ impl IndexWriter {
         self.index.recent_len() >= self.owner.config.index_changes
     }
 
-    /// Whether there is space to flush. A drive that has a checkpoint may use all of its reserve, because compaction
-    /// waits for the next one.
+    /// Whether there is space to flush. A drive that has a checkpoint may use all of its reserved
+    /// space for this, because compaction cannot free the newer segments until the next checkpoint.
     pub(in crate::drive) fn can_flush(&self) -> bool {
         self.saved.is_some() || self.owner.has_space_for(self.index.recent_len())
     }
@@ -172,7 +172,7 @@ impl IndexWriter {
         for (id, slot) in changes {
             inner.set(id, slot);
         }
-        // Freeing the map takes milliseconds.
+        // Release the lock first, because freeing the map takes milliseconds.
         drop(inner);
         drop(flushed);
         self.should_find_merge = true;
@@ -278,7 +278,8 @@ impl IndexWriter {
             let inner = self.index.inner.read();
             (inner.runs.clone(), inner.is_logging)
         };
-        // Loading the index needs runs that end exactly at the checkpoint's flush.
+        // Leave out runs that are newer than the checkpoint. Loading the index needs a run that
+        // ends exactly at the checkpoint's flush, so no merge may span that flush.
         let saved = self.saved.map_or(0, |(last_flush, _)| last_flush);
         older.retain(|run| !is_logging || run.shape.id.last <= saved);
         let sum = |runs: &[Arc<Run>], measure: fn(&Shape) -> u64| -> u64 {

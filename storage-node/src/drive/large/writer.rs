@@ -33,7 +33,8 @@ use crate::staged::{PublishError, Staged};
 /// the put must learn of a drive failure early.
 const SHORT_BLOCKS: u64 = 2;
 
-/// Direct writes get no delayed allocation, so concurrent files would interleave on the disk batch by batch.
+/// Space is preallocated in steps of this size. Direct writes get no delayed allocation, so files
+/// that are written concurrently would otherwise interleave on the disk batch by batch.
 const PREALLOCATED_BYTES: u64 = 8 << 20;
 
 /// On a hard disk, write-back starts whenever this many bytes are cached. Otherwise the disk would
@@ -275,7 +276,7 @@ impl Drop for LargeWriter {
         // Removing a long file is slow and may hang, so it runs on a blocking thread.
         match std::mem::replace(&mut self.stage, Stage::Failed) {
             Stage::Ready(fragment) => lanes::drop_on_thread(&self.lanes.writes, fragment),
-            // If the job has finished, dropping its handle also drops its draft.
+            // If the job has finished, dropping its handle also removes the staged file.
             Stage::Writing(job) => lanes::drop_on_thread(&self.lanes.writes, job),
             Stage::Failed => {}
         }

@@ -13,10 +13,10 @@ use crate::format::segment::Position;
 
 /// A checkpoint is due when the log has grown by `index_changes` times this: 2 GiB by default.
 const LOG_BYTES_PER_CHANGE: u64 = 16 << 10;
-/// A record moved by compaction counts as this many changes, because only moves need a disk lookup
-/// during replay.
+/// A record moved by compaction counts as this many changes. Moves are the only records whose
+/// replay needs an index lookup on the disk, so they slow the next opening most.
 const MOVE_WEIGHT: u64 = 8;
-/// The wait after a checkpoint that failed or did not fit.
+/// The delay before the next attempt, after a checkpoint failed or the drive had no space for it.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Activity since the last checkpoint.
@@ -32,10 +32,11 @@ impl Appender {
     fn is_checkpoint_due(&self) -> bool {
         let (since, limit) = (&self.since_checkpoint, self.core.config.index_changes);
         let replayed = self.segments.range(self.index_writer.first_replayed()..);
-        // Skip the first segment, most of which may precede the checkpoint's horizon.
+        // Estimate the bytes that would be replayed. Skip the segment that contains the
+        // checkpoint's horizon, because most of it may precede the horizon.
         let log_bytes = || replayed.skip(1).map(|(_, it)| it.len).sum::<u64>();
-        // Do not checkpoint during a compaction, whose last step changes entries without a log
-        // record.
+        // Do not checkpoint during a compaction. Its last step changes index entries without a log
+        // record, so a replay from that checkpoint would miss those changes.
         self.compaction.is_none()
             && (since.is_wanted
                 || self.index_writer.is_full()

@@ -105,5 +105,6 @@ impl MarkStore for NodeMarks {
     }
 }
 
-/// Longer than a node waits for its disk.
+/// Timeout for a request about marks. It is longer than the 2 s for which a node waits for its
+/// disks, so one hung disk does not cost the results of the node's other drives.
 const DEADLINE: Duration = Duration::from_secs(3);

@@ -12,8 +12,8 @@ pub(super) type Pool = Client<QueuedConnector, OutgoingBody>;
 
 /// The connection pools for one node.
 pub(super) struct Pools {
-    /// A separate pool for polls, because a healthy node would seem unresponsive behind a burst of
-    /// new connections.
+    /// A separate pool for status polls. In a shared pool a poll could queue behind a burst of new
+    /// connections and time out, and a healthy node would seem unresponsive.
     health: Pool,
     pub(super) reads: Arc<DirectPool>,
     others: Pool,
@@ -51,5 +51,6 @@ fn builder() -> Builder {
 /// Shorter than the node's own timeout for idle connections.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_IDLE: usize = 128;
-/// One TLS record. By default hyper's buffers grow to 400 KiB, and slow uploads need hundreds of connections.
+/// The buffer size of a connection in `others`: one TLS record. By default hyper's buffers grow to
+/// 400 KiB, which is too much when slow uploads keep hundreds of connections open.
 const SMALL_BUFFER_BYTES: usize = 16 << 10;

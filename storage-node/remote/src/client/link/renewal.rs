@@ -1,4 +1,5 @@
-//! The only two requests that are sent to a node whose certificate has expired.
+//! Renews a node's peer certificate: fetches its current chain, and sends it the renewed one. These
+//! are the only two requests that are still sent to a node whose certificate has expired.
 
 use holdfast_macros::boxed;
 use holdfast_net::peers::CertificateStatus;
@@ -16,7 +17,8 @@ impl RemoteStore {
     /// The certificate chain of a node, as PEM.
     ///
     /// # Errors
-    /// If the node does not respond, is revoked, or is of a release without renewal.
+    /// If the node does not respond, its certificate is revoked, or its release does not support
+    /// renewal.
     #[boxed]
     pub async fn certificate_chain(&self, node: &Member) -> Result<String, Unreached> {
         let link = Link::new(node, &self.shared.peers.for_renewal());

@@ -27,8 +27,9 @@ const MAX_CHUNKS: usize = 100_000;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The idle timeout for a blob that the region now has a copy of. Downloads check for that copy
-/// every two seconds, but slow ones find it later.
+/// The idle timeout of a *released* blob, meaning one of which this region now has its own copy.
+/// The chunks are kept briefly for running downloads. These check for a local copy every two
+/// seconds, and slow ones less often.
 const RELEASE_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) type Checksum = [u8; CHECKSUM_LEN];
