@@ -2,16 +2,16 @@
 //!
 //! The idea is flat combining (Hendler, Incze, Shavit and Tzafrir, 2010): a task that has to do its
 //! own work also does the pending work of others. A stream that needs hashing starts a *run*, and
-//! fills the unused SIMD lanes with up to fifteen other streams. A run ends when one of its streams
-//! runs out of data and the starting stream may continue, or after [`RUN_LEN`], so that no task is
-//! delayed long by the work of others.
+//! fills the unused SIMD lanes with up to fifteen other streams. A run ends once the starting
+//! stream has hashed what it needs and any stream of the run is out of data. It also ends after
+//! [`RUN_LEN`] bytes, so that no task is delayed long by the work of others.
 //!
 //! Hashing each piece immediately would leave nothing to share: while one of two streams hashes,
 //! only the other can supply more data. Pieces therefore wait until every lane or every existing
-//! stream has a piece, or until one stream has [`MAX_WAITING`] bytes pending. A single stream is
-//! hashed immediately, and may be [`MAX_WAITING_SINGLE_STREAM`] bytes ahead of a thread that hashes
-//! it. Sixteen waiting streams are always hashed, so the total of pending bytes does not grow with
-//! the number of streams.
+//! stream has a piece, or until one stream has [`MAX_WAITING`] bytes pending. If there is only one
+//! stream, it is hashed immediately. While another thread does that, the stream may have up to
+//! [`MAX_WAITING_SINGLE_STREAM`] bytes pending. Sixteen waiting streams are always hashed, so the
+//! total of pending bytes does not grow with the number of streams.
 //!
 //! A run is synchronous, so a cancelled task can't leave it half done, and a panic returns its
 //! streams in their current state. A stream depends on other tasks only for a wake-up when a run
@@ -29,12 +29,14 @@ use crate::kernel::{self, Block, INITIAL_STATE, MAX_LANES, State};
 /// A run hashes at most this much of each stream: less than 1 ms at 0.45 GB/s per lane.
 const RUN_LEN: usize = 384 << 10;
 
-/// A stream with this many pending bytes must hash, or wait for a run, before it accepts more. A
-/// whole body of 1 MiB can wait until its fragments are durable and other bodies have arrived.
+/// A stream with this many pending bytes must hash, or wait for a run, before it accepts more. The
+/// limit is just over 1 MiB, so that an upload of 1 MiB can write its data to the drives first, and
+/// be hashed together with the uploads that arrive meanwhile.
 const MAX_WAITING: usize = (1 << 20) + (64 << 10);
 
-/// The same limit for a single stream while another thread hashes it. With this lead the thread
-/// never runs out of data, and the fragments are synced before it finishes.
+/// The same limit for a single stream while another thread hashes it. With this much pending, the
+/// thread never runs out of data, and the upload's data is synced to the drives while the thread is
+/// still hashing.
 const MAX_WAITING_SINGLE_STREAM: usize = 16 << 20;
 
 /// The streams that may be hashed together. A *lane* is the slot of one stream in a run.

@@ -39,9 +39,10 @@ impl Crc64 {
         self.state = advance(self.state, bytes);
     }
 
-    /// Like `update`, but reads a pooled block only once, even though it is part of two checksums:
-    /// its object's, and its own on a drive. A CRC is linear, so the state is advanced by the
-    /// block's length and the block's cached CRC is added to it.
+    /// Like `update`, but avoids reading a pooled block twice. Such a block is part of two
+    /// checksums: that of its object, and the block checksum on the drive. The block's own CRC is
+    /// therefore cached with its buffer. A CRC is linear, so it is enough to advance the state by
+    /// the block's length and add the cached CRC.
     pub fn update_shared(&mut self, bytes: &Bytes) {
         let share = Buffer::cached_crc(bytes, || {
             let mut block_crc = Self { state: 0 };
@@ -64,6 +65,7 @@ impl Crc64 {
     }
 }
 
+/// Returns the CRC state after `bytes`, starting from `state`.
 fn advance(state: u64, bytes: &[u8]) -> u64 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc64Nvme, state);
     digest.update(bytes);

@@ -93,6 +93,7 @@ impl Md5Stream {
         digest
     }
 
+    /// Queues the whole blocks of `piece`, and keeps the remaining bytes in `tail`.
     fn take(&mut self, mut piece: Bytes) {
         let filled = self.tail_len();
         self.len += piece.len() as u64;

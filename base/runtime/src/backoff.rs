@@ -33,7 +33,8 @@ impl Backoff {
     }
 }
 
-/// Keys that have failed, each blocked for its own pause. A key's failures expire one longest pause after its block ends.
+/// Tracks keys that have failed, and blocks each for a pause that grows with its failures. A key's
+/// count of failures is reset when `Backoff::longest` has passed since its block ended.
 #[derive(Debug)]
 pub struct Cooldowns<K>(BTreeMap<K, Cooldown>);
 

@@ -25,7 +25,8 @@ impl CustomerKey {
         Self(Secret::random())
     }
 
-    /// Returns the key's bytes, for callers that must repeat a computation of the client.
+    /// Returns the key's bytes, for callers that must compute the same value from the key as the
+    /// client did.
     pub fn bytes(&self) -> &[u8; 32] {
         self.0.bytes()
     }
@@ -44,7 +45,7 @@ impl CustomerKey {
     }
 
     /// Derives an ETag from the content's MD5, without revealing the MD5 to anyone who lacks the
-    /// key. `write` identifies the write, so that no two writes have the same ETag.
+    /// key. `write` is a unique id of the upload, so that no two uploads have the same ETag.
     pub fn etag(&self, write: &[u8; 16], md5: &[u8; 16]) -> [u8; 16] {
         let derived = self.0.derive(ETAG, &[write, md5]);
         let mut etag = [0; 16];

@@ -1,7 +1,10 @@
-//! Fingerprints of root keys. A root secret may be a password, and its fingerprint is on the drives.
+//! Fingerprints of root keys, by which a server recognizes the administrator's access key without
+//! storing its secret. Fingerprints are stored on the drives and the secret may be a weak password,
+//! so they must be expensive to guess.
 //!
-//! The *fast* form, which releases up to 0.23 stored, is the hexadecimal SHA-256 of id, line feed and secret. The *slow* form is
-//! `argon2id:SALT:HASH`, where the hash is that of the fast form. So a stored fingerprint can be converted without its secret.
+//! The *fast* form, which releases up to 0.23 stored, is the hexadecimal SHA-256 of id, line feed
+//! and secret. The *slow* form is `argon2id:SALT:HASH`, where `HASH` is the Argon2id hash of the
+//! fast form. So a stored fast form can be converted to the slow form without the secret.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -43,8 +46,9 @@ impl Fingerprint {
         self.fast.to_string()
     }
 
-    /// Returns the slow form. It reuses a salt from the store's `others`, so that one hash can be
-    /// compared with all of them.
+    /// Returns the slow form. If one of `others`, the fingerprints that are already stored, has a
+    /// salt, that salt is reused. A key can then be compared with all of them at the cost of one
+    /// Argon2 computation.
     pub fn slow<'a>(&self, others: impl IntoIterator<Item = &'a String>) -> String {
         let mut random = [0; 16];
         key::fill(&mut random);

@@ -162,6 +162,7 @@ pub enum NoWrappingKey {
     /// No key is shared by all processes.
     #[error("no master key is shared by all gateways and workers")]
     Undecided,
+    /// The wrapping key may encrypt only the secrets of access keys, not the data keys of objects.
     /// See [`Keyring::reserve_for_secrets`].
     #[error("master key {0} encrypts only secrets, because a single disk reveals it")]
     Reserved(String),
@@ -266,7 +267,8 @@ impl Keyring {
         }
     }
 
-    /// Restricts the keys with these ids to encrypting secrets. They can't be used for objects.
+    /// Restricts the keys with these ids to encrypting the secrets of access keys. They can't be
+    /// used for objects.
     pub fn reserve_for_secrets(&self, ids: Vec<String>) {
         self.change().reserved = ids;
     }

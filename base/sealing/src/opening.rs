@@ -31,9 +31,11 @@ pub struct Open<S> {
     sealed: S,
     chunks: Chunks,
     chunk: u64,
+    /// The ciphertext of the current chunk, as far as it has arrived.
     filling: BytesMut,
     /// Ciphertext that was read but not yet copied into a chunk.
     piece: Bytes,
+    /// Number of content bytes in the current chunk that precede the requested range.
     skip: u64,
     /// Number of content bytes still to be returned.
     left: u64,

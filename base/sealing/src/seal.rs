@@ -26,6 +26,7 @@ pub struct Seal<S> {
     last: u64,
     /// Content that was read but not yet copied into a chunk.
     piece: Bytes,
+    /// The content of the current chunk, as far as it has arrived.
     filling: BytesMut,
     ended: bool,
 }
@@ -56,6 +57,7 @@ impl<S> Seal<S> {
         self.filling.len() == wanted
     }
 
+    /// Encrypts and returns the current chunk, and moves on to the next.
     fn sealed(&mut self) -> Bytes {
         let mut chunk = std::mem::take(&mut self.filling);
         self.chunks.seal(self.chunk, &mut chunk);

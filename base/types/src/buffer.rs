@@ -29,8 +29,9 @@ pub struct Buffer {
 enum Memory {
     Heap(Vec<u8>),
     Slot(&'static mut [u8]),
-    /// A block for which no slot was free. On the heap, thousands of these would be fragmented by the buffers of
-    /// connections, and never return to the system.
+    /// A block for which no slot was free, in a memory mapping of its own. On the heap, thousands
+    /// of such blocks would be interleaved with the buffers of connections, and the allocator could
+    /// never return their memory to the system.
     Mapped(MmapMut),
 }
 

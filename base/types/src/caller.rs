@@ -1,10 +1,11 @@
-//! Caller identities, by which queues share their capacity fairly.
+//! Identifies the client that a request comes from, so that queues can share their capacity fairly
+//! between clients.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// An access key, or the address of an anonymous client.
+/// The hash of an access key, or of the address of an anonymous client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Caller(pub u64);
 

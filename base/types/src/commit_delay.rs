@@ -13,8 +13,8 @@ const ENOUGH_WAITING: usize = 8;
 pub struct CommitDelay(Duration);
 
 impl CommitDelay {
-    /// Returns the delay before a group begins, given the number of writers queued behind its
-    /// first.
+    /// Returns the delay before a group begins. `waiting` is the number of writers that are queued
+    /// behind the group's first writer.
     pub const fn before(&self, waiting: usize) -> Duration {
         match waiting < ENOUGH_WAITING {
             true => self.0,

@@ -278,9 +278,10 @@ pub trait FragmentStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<FragmentId>, StoreError>;
 
-    /// Does one short step of comparing a drive's index with its files, and returns whether the comparison is
-    /// finished. From then on [`FragmentStore::list`] omits the fragments whose files were gone at the first step.
-    /// `check` is a random number, the same for all steps.
+    /// Does one short step of comparing a drive's index with its files, and returns whether the
+    /// comparison is finished. From then on [`FragmentStore::list`] omits the fragments whose files
+    /// were gone at the first step. `check` is a random id of the comparison: pass the same one to
+    /// all of its steps.
     ///
     /// # Errors
     /// `Unavailable`, `Io`.
@@ -307,15 +308,16 @@ pub trait FragmentStore: Send + Sync + 'static {
         false
     }
 
-    /// Returns this store for a worker that moves fragments under a lease of this generation. A
-    /// delete under an outdated lease has no effect. Returns `None` if the drives belong to this
-    /// process, which no other worker can supersede.
+    /// Returns a view of this store for a worker that moves fragments under a lease. `generation`
+    /// is the lease's fencing token: drives ignore a delete from a worker whose lease has been
+    /// taken over. Returns `None` if the drives belong to this process, because then no other
+    /// worker can take over.
     fn under(&self, _generation: u64) -> Option<Arc<dyn FragmentStore>> {
         None
     }
 
-    /// Returns whether an unreadable drive may be treated as lost. It may not while another process
-    /// can reach it.
+    /// Returns whether a drive that this process can't read may be treated as lost. That is not so
+    /// while another process can still reach the drive.
     fn may_be_lost(&self, _drive: DriveId) -> bool {
         true
     }
@@ -347,8 +349,8 @@ pub trait FragmentStore: Send + Sync + 'static {
         None
     }
 
-    /// Returns this store for writers that may pause for many minutes between two blocks. Returns
-    /// `None` if all writers may.
+    /// Returns a view of this store for writers that may pause for many minutes between two blocks.
+    /// Returns `None` if this store itself allows such pauses.
     fn for_slow_writes(&self) -> Option<Arc<dyn FragmentStore>> {
         None
     }

@@ -174,7 +174,8 @@ impl From<Region> for String {
     }
 }
 
-/// The generation of a placement: a re-encode or a move writes fragments of a new one.
+/// The generation of a placement. It rises when all of the blob's fragments are replaced at once,
+/// as in a re-encode.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

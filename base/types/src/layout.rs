@@ -276,7 +276,8 @@ impl FromStr for Layout {
 }
 
 /// Picks a blob's layout by its size. Blobs that are too small to be worth splitting are stored as
-/// `copies(m + 1)`, which tolerates as many failures and costs one packed record per copy.
+/// `copies(m + 1)`, which tolerates as many failures. Each copy is one record in a file that small
+/// fragments share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SizeRule {

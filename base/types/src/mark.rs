@@ -3,8 +3,8 @@
 //!
 //! A *mark* is an epoch and a counter. The *epoch* identifies one history of the database, and a
 //! restore begins a new one. Every few seconds a process raises each drive's counter, first in the
-//! database and then on the drive. A drive whose counter is ahead of the database proves that the
-//! database was rolled back. One whose counter is below the last that it acknowledged was itself
+//! database and then on the drive. If a drive's counter is ahead of the database's, the database
+//! was rolled back. If it is lower than the last counter that the drive acknowledged, the drive was
 //! rolled back. See `docs/internals/adr/0014-marks.md`.
 
 use std::collections::BTreeMap;
@@ -23,16 +23,17 @@ use crate::id::{DriveId, InvalidId};
 pub struct Epoch {
     /// Orders epochs. Two restores of one backup have the same number.
     pub number: u64,
-    /// Identifies the history. A move of the metadata keeps it and raises the number.
+    /// Identifies the history. Moving the metadata to another database keeps the id and raises
+    /// `number`.
     pub id: Uuid,
 }
 
-/// A drive's record of the database.
+/// The mark as it is stored on a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// The epoch of the database that marked the drive last.
     pub epoch: Epoch,
-    /// Rises with each mark of this drive, across epochs too.
+    /// Rises each time this drive is marked. It is not reset when the epoch changes.
     pub counter: u64,
 }
 
@@ -74,7 +75,8 @@ pub trait MarkStore: Send + Sync + 'static {
     /// Names this epoch in all later requests to storage nodes.
     fn use_epoch(&self, _epoch: Epoch) {}
 
-    /// Changes whenever the drive's storage node restarts. `None` for a drive of this process.
+    /// Returns a number that changes whenever the drive's storage node restarts. `None` for a drive
+    /// of this process.
     fn session(&self, _drive: DriveId) -> Option<u64> {
         None
     }

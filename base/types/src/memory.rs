@@ -12,7 +12,8 @@ pub fn set_available(bytes: u64) {
     AVAILABLE_BYTES.store(bytes.min(AMPLE_BYTES), Ordering::Relaxed);
 }
 
-/// The size of a pool that has `full_size` with 2 GiB of memory or more, in any unit. At least 1.
+/// Scales the size of a pool or cache to the available memory. Returns `full_size` with 2 GiB or
+/// more, and proportionally less below that, but at least 1. `full_size` may have any unit.
 pub fn scaled(full_size: usize) -> usize {
     let size = full_size as u64 * AVAILABLE_BYTES.load(Ordering::Relaxed) / AMPLE_BYTES;
     (size as usize).max(1)

@@ -70,17 +70,21 @@ pub enum Mutant {
     IgnoreIntents,
     /// A repair commits a fragment that the sweep of strays is deleting.
     IgnoreDoom,
-    /// A stray is deleted although it may be the only copy of a fragment that awaits repair.
+    /// A stray is deleted although it may be the only copy of a fragment that awaits repair (is
+    /// *owed*).
     IgnoreOwed,
     /// Data is deleted before restored metadata has been reconciled with the drives.
     IgnoreEpoch,
     /// A node serves a process whose database is in an older or foreign epoch.
     AdmitAnyEpoch,
-    /// A restored database takes the drives while another one is marking them.
+    /// A restored database takes over the drives while another database is still writing its marks
+    /// to them.
     ClaimDrivesInUse,
-    /// A mark that the database has not issued is overlooked.
+    /// A drive's mark is ahead of the database, which shows that the database was rolled back, but
+    /// this is ignored.
     IgnoreDatabaseRollback,
-    /// A drive with an older mark than it acknowledged is marked like any other.
+    /// A drive's mark is older than one that it acknowledged, which shows that the drive was rolled
+    /// back, but this is ignored.
     IgnoreDriveRollback,
     /// A stray is deleted without comparing its drive's mark with the database.
     DeleteBeforeMarkCheck,
@@ -105,8 +109,8 @@ pub enum Mutant {
     SequenceCursor,
     /// Lifecycle rules act a day early.
     ExpireEarly,
-    /// The journal numbers a new term (a period with one set of journal drives) only from the
-    /// drives that are visible at startup.
+    /// The journal chooses the number of a new term (a period with one set of journal drives) only
+    /// from the terms on the drives that are online at startup.
     ForgetTerms,
     /// Unreadable journal records are treated as if they had never existed.
     IgnoreUnread,
@@ -114,12 +118,13 @@ pub enum Mutant {
     TrustAnyClock,
     /// A version is served without comparing its row with the row's checksum.
     SkipRowCheck,
-    /// A replaced version leaves a region's backlog without passing its age on, which advances the
-    /// time up to which the region counts as complete.
+    /// When a version that awaits copying to a region is overwritten, the new version does not
+    /// inherit its age in the backlog. The region then counts as complete up to too late a time.
     ForgetBacklogAge,
-    /// A cut is confirmed without waiting for the writers that may have read an older one.
+    /// A cut is confirmed without waiting for running writes that may not have seen it yet.
     CutWithoutWait,
-    /// Each key of a group or a rename reads the newest cut by itself, so that a cut can have some of them.
+    /// Each key of an atomic group or a rename looks up the newest cut separately, so that a
+    /// snapshot can contain only some of the keys.
     CutForEachKey,
     /// A version's bytes are released although a cut needs them.
     FreeSnapshotBytes,
@@ -129,7 +134,8 @@ pub enum Mutant {
     ImportDeleted,
     /// A key leaves a link's queue although it changed while it was sent.
     LinkDropsChange,
-    /// A link that has fallen behind the change log compares nothing.
+    /// A link whose unread entries were removed from the change log does not compare the buckets to
+    /// find the missed changes.
     LinkIgnoresGap,
     /// A replica always becomes the current version.
     LastArrivalWins,
@@ -137,9 +143,11 @@ pub enum Mutant {
     LinkReplacesUnseen,
     /// An import stores bytes without comparing them with their ETag.
     ImportIgnoresBytes,
-    /// A segment leaves out the transactions that were running during the previous one.
+    /// A journal segment omits the transactions that were still running when the previous segment
+    /// was written.
     JournalSkipsRunning,
-    /// The journal's queue waits only for the region that is furthest ahead.
+    /// Changes leave the journal's queue once one region has journaled them, although other regions
+    /// have not.
     JournalTrimsUnread,
     /// A recovery applies the changes of a row in the order of their transaction ids.
     JournalIgnoresNumbers,

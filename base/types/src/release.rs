@@ -3,7 +3,8 @@
 /// This binary's release.
 pub const OURS: &str = env!("CARGO_PKG_VERSION");
 
-/// The oldest release whose processes may run beside ours. A cluster of an older one must stop for its upgrade.
+/// The oldest release whose processes may run in a cluster together with this one. A cluster that
+/// runs an older release must be stopped to upgrade it.
 pub const OLDEST_PEER: &str = "0.23.0";
 
 /// Whether `release` is `needed` or newer. False if either is not three numbers.

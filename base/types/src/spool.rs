@@ -1,9 +1,10 @@
 //! The spool: a region's shared cache of blocks that were read from other regions, so that each
 //! block is transferred once.
 //!
-//! The first reader of a block gets a *claim*, reads the block from the source region and stores
-//! it. Later readers get the block, or wait for the claimant. The spool never holds the only copy
-//! of a block: if it does not respond, a reader reads from the source.
+//! The first reader of a block gets a *claim*, which is the exclusive task of fetching the block
+//! from the source region and storing it in the spool. Later readers get the stored block, or wait
+//! until the first has stored it. The spool never holds the only copy of a block: if it does not
+//! respond, a reader reads from the source.
 
 use bytes::Bytes;
 use holdfast_macros::boxed;
@@ -50,7 +51,7 @@ pub enum Wait {
     ForFirst,
 }
 
-/// The claim on the blocks of one lookup. It lasts while it is held and its process runs.
+/// The claim on the blocks of one lookup. It ends when this value is dropped or its process stops.
 pub trait Claim: Send {
     /// Stores the claimed blocks in the background.
     fn store(self: Box<Self>, blocks: Vec<(Extent, Bytes)>);
@@ -68,6 +69,7 @@ pub trait Spool: Send + Sync {
         wait: Wait,
     ) -> Option<(Vec<Spooled>, Box<dyn Claim>)>;
 
-    /// Frees the blocks of a blob of `len` bytes in a few seconds, once readers have found the region's own copy.
+    /// Frees the spooled blocks of a blob of `len` bytes. This happens after a few seconds, so that
+    /// readers have time to switch to the region's own copy of the blob.
     fn release(&self, blob: BlobId, len: u64);
 }

@@ -124,7 +124,8 @@ pub struct Drive {
     pub capacity_bytes: u64,
     /// Bytes that are free now, including the reserve.
     pub free_bytes: u64,
-    /// Bytes that writes leave free. 0 if its node is too old to report them.
+    /// The space that writes must leave free, in bytes. 0 if the drive's node runs a release that
+    /// does not report it.
     #[serde(default)]
     pub reserve_bytes: u64,
 }

@@ -1,7 +1,8 @@
-//! Slots for blocks of the default length, allocated from huge pages.
+//! An arena of huge pages, divided into slots for blocks of the default length (128 KiB).
 //!
-//! A direct write of such a block is one segment for the device instead of 32, and one page to pin.
-//! The memory is committed on first use and never released.
+//! In a huge page, such a block is physically contiguous. A direct write of it is then one DMA
+//! segment instead of 32, and the kernel pins only one page. The memory is committed on first use
+//! and never released.
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
@@ -14,7 +15,7 @@ const ARENA_BYTES: usize = 80 << 20;
 #[derive(Default)]
 struct Arena {
     address: usize,
-    /// Reused slots come last, and are taken first.
+    /// The free slots, as a stack: the slot that was freed last is used first.
     free: Mutex<Vec<&'static mut [u8]>>,
     /// One for each slot: see [`super::Buffer::cached_crc`].
     crcs: Vec<Mutex<Option<u64>>>,
