@@ -36,9 +36,10 @@ pub enum FetchError {
 /// The servers that may receive a request's credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Credentials {
-    /// Another origin gets only a GET, without `Authorization`. Another host must use HTTPS.
+    /// Only the origin of the first URL. A redirect to another origin is followed only for a GET,
+    /// and without `Authorization`. A redirect to another host must also use HTTPS.
     FirstOrigin,
-    /// Each server gets the same request.
+    /// Every server that a redirect leads to gets the same request, with its credentials.
     EveryOrigin,
 }
 

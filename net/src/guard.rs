@@ -117,7 +117,8 @@ pub async fn dial(
     let addresses = admitted(net, host, port, allowance);
     let proxy = net.proxy().filter(|it| it.is_for_host(host));
     if let Some(proxy) = proxy.filter(|it| it.resolves(host)) {
-        // A network behind a proxy often has no resolver for outside names.
+        // A network behind a proxy often has no resolver for outside names. So a failed or slow
+        // local lookup is ignored, and only a blocked address prevents the tunnel.
         return match tokio::time::timeout(OPTIONAL_LOOKUP_DEADLINE, addresses).await {
             Ok(Err(blocked @ DialError::Blocked { .. })) => Err(blocked),
             _ => proxy.tunnel(format!("{host}:{port}")).await,

@@ -155,7 +155,8 @@ impl PeerFiles {
         }
     }
 
-    /// The certificate and key with which a worker signs renewals. The file is optional.
+    /// Returns the path of the optional *renewer* file: the certificate and key with which a worker
+    /// extends the certificates of other processes.
     pub fn renewer(&self) -> PathBuf {
         self.cert.with_file_name("renewer.pem")
     }

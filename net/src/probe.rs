@@ -1,7 +1,8 @@
 //! One request without credentials or a body, which shows whether a listener responds.
 //!
-//! The server's certificate is not validated: a listener is probed by its IP address, and its authority is often
-//! unknown to the machine. So the request must hold no secret, and the response proves no identity.
+//! The server's certificate is not validated: a listener is probed by its IP address, and this
+//! machine often does not trust the certificate's authority. So the request must hold no secret,
+//! and the response proves no identity.
 
 use std::io;
 use std::sync::Arc;

@@ -46,8 +46,8 @@ impl OutboundProxy {
         !is_within(host, &self.direct_domains)
     }
 
-    /// Returns whether `ip` is reached through the proxy. For a proxy on another machine, a
-    /// loopback or link-local address would mean a different server.
+    /// Returns whether `ip` is reached through the proxy. Loopback and link-local addresses bypass
+    /// a proxy on another machine, because there they would lead to a different server.
     pub(crate) fn is_for_address(&self, ip: IpAddr) -> bool {
         let is_proxy_on_this_machine =
             self.url.host() == "localhost" || self.url.ip().is_some_and(|it| it.is_loopback());

@@ -2,7 +2,7 @@
 //!
 //! It guarantees that:
 //!
-//! - A service sees only unambiguous requests with a bounded head.
+//! - A service sees only unambiguous requests with a bounded *head* (the request line and headers).
 //! - Every wait for a client has a timeout.
 //! - A client gets its response instead of a reset, even if the request body was not read.
 //! - Requests in flight may finish during shutdown.

@@ -20,8 +20,8 @@ use tokio_rustls::TlsConnector;
 use crate::buffered::Buffered;
 use crate::trust::Trust;
 
-/// Maximum bytes that TLS buffers for one socket write. With rustls's default of 64 KiB, a block
-/// and its checksum take three writes.
+/// Maximum bytes that TLS buffers for one socket write. With rustls's default of 64 KiB, a data
+/// block of 128 KiB and its checksum would take three writes.
 pub(crate) const TLS_WRITE_BYTES: usize = 256 << 10;
 
 /// A connection, with or without TLS.
@@ -162,7 +162,7 @@ impl std::fmt::Debug for Wire {
 )]
 pub(crate) fn crypto_provider() -> CryptoProvider {
     let mut provider = rustls::crypto::ring::default_provider();
-    // A client sends a key share for its first group, and P-384 is the slowest.
+    // Put P-384 last: a client sends a key share for its first group, and P-384 is the slowest.
     let groups = &mut provider.kx_groups;
     groups.sort_by_key(|it| it.name() == rustls::NamedGroup::secp384r1);
     provider

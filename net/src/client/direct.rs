@@ -64,8 +64,9 @@ impl DirectPool {
         self.connections.keep_ready();
     }
 
-    /// Call this before each request of a long transfer. If all used connections are busy, the
-    /// transfer is growing, and this opens the connections for its next step in the background.
+    /// Call this before each request of a long transfer. If every connection that has carried a
+    /// request is busy, the transfer is sending more and more requests in parallel. This then opens
+    /// spare connections in the background, so that the next requests need not wait for handshakes.
     pub fn prepare_growth(&self) {
         self.connections.prepare_growth();
     }

@@ -1,9 +1,9 @@
 //! The cluster's certificate authority, which issues the certificates that its processes
 //! authenticate with.
 //!
-//! The root's key stays off the cluster. The root can delegate to a *renewer*, which can only
-//! extend certificates that the root issued, and to an intermediate authority, which can issue any
-//! certificate.
+//! The root's key stays off the cluster. The root can delegate to two kinds of subordinate
+//! authority. A *renewer* can only extend the validity of certificates that the root issued. An
+//! *intermediate* can issue any certificate.
 
 mod https;
 
@@ -145,7 +145,8 @@ impl Authority {
         self.delegate(RENEWER)
     }
 
-    /// Creates an intermediate authority in the same way.
+    /// Creates an intermediate authority that expires with this root: its certificate and its key,
+    /// for [`Self::open`].
     ///
     /// # Errors
     /// If this authority has expired.
@@ -156,7 +157,8 @@ impl Authority {
     fn delegate(&self, kind: &str) -> Result<Zeroizing<String>, AuthorityError> {
         let key = KeyPair::generate_for(ALGORITHM)?;
         let mut params = authority_params(&self.certificate.cluster, kind, AUTHORITY_LIFETIME)?;
-        // A renewal is valid from the start of its original, which may be older than the renewer.
+        // A renewed certificate keeps the start date of its original, which may be older than the
+        // renewer. So the renewer is valid from the start of the root.
         params.not_before = time_from_seconds(self.certificate.begins);
         let key_pem = Zeroizing::new(key.serialize_pem());
         Ok(Zeroizing::new(self.sign(params, &key)? + &key_pem))
@@ -187,7 +189,8 @@ impl Authority {
         })
     }
 
-    /// Signs `original` again, to expire one of its lifetimes from now.
+    /// Renews `original`: signs a certificate with the same key, name and serial number, which
+    /// expires after the original's lifetime, counted from now.
     pub(super) fn extend(&self, original: &CertificateDer<'_>) -> Result<String, AuthorityError> {
         let parsed_original = PeerCertificate::read(original)?;
         let parsed = EndEntityCert::try_from(original).map_err(CertificateError::from)?;
@@ -196,7 +199,8 @@ impl Authority {
         };
         let lifetime = Duration::seconds(parsed_original.ends - parsed_original.begins);
         let mut params = peer_params(&parsed_original.cluster, peer, lifetime)?;
-        // Peers accept it even if this machine's clock is ahead.
+        // Keep the original's start date, so that peers accept the renewal even if this machine's
+        // clock is ahead.
         params.not_before = time_from_seconds(parsed_original.begins);
         params.serial_number = Some(SerialNumber::from_slice(parsed.serial()));
         self.sign(
@@ -205,7 +209,8 @@ impl Authority {
         )
     }
 
-    /// Returns the certificate and its chain, without the root.
+    /// Signs a certificate, and returns it as PEM. This authority's own certificate follows it,
+    /// unless this authority is the root.
     fn sign(
         &self,
         mut params: CertificateParams,
@@ -268,7 +273,8 @@ fn authority_params(
     Ok(params)
 }
 
-/// Tests shorten a lifetime with `variable`.
+/// Returns `default`, or the shorter lifetime in seconds that a test has set in the environment
+/// variable `variable`.
 fn lifetime_or(variable: &str, default: Duration) -> Duration {
     let seconds = std::env::var(variable).ok().and_then(|it| it.parse().ok());
     seconds.map_or(default, |it| {

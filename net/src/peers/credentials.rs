@@ -29,6 +29,7 @@ use crate::server::{TlsFiles, read_pair};
 pub(super) struct Credentials {
     /// The key and certificate chain, with the newest renewal if there is one.
     pub(super) pair: Arc<CertifiedKey>,
+    /// The certificate that this process presents: the original or its newest renewal.
     pub(super) own: PeerCertificate,
     /// The certificate in the file.
     pub(super) original: PeerCertificate,
@@ -48,7 +49,8 @@ struct Authorities {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expiry {
     Enforced,
-    /// For renewal only. It has no effect on a certificate that workers can't renew.
+    /// An expired certificate is accepted, so that it can be renewed. This has no effect on a
+    /// certificate from another issuer, which workers can't renew.
     Ignored,
 }
 
@@ -71,7 +73,7 @@ impl Credentials {
         let (pair, pair_content) = read_own(files, me, provider)?;
         let (authorities, authorities_content) = read_authorities(&files.authority)?;
         let (revoked, revoked_content) = Revoked::read(files.revoked.as_deref())?;
-        // A damaged renewer must not stop the process. The first reload logs it.
+        // A damaged renewer file must not stop the process. The first reload logs the error.
         let (renewer, renewer_content) = read_renewer(files, me).unwrap_or_default();
         let read = Self {
             renewer,
@@ -121,7 +123,8 @@ impl Credentials {
         }
         let renewed = read_own(files, me, provider).and_then(|((pair, own), content)| {
             let mut renewed = new.clone();
-            // Unchanged files were validated before, and must not displace their renewal.
+            // If the files are unchanged, they were validated before. Loading them again would
+            // replace a renewal that is in use with the older certificate from the file.
             if content != self.contents.pair {
                 renewed.pair = Arc::new(pair);
                 renewed.original = own.clone();
@@ -193,7 +196,9 @@ impl Credentials {
             return Err(Cause::Revoked(peer, serial));
         }
         if read.signer == Signer::Renewer {
-            // This limits a renewer to extending: it can't certify another key, name or serial number.
+            // A renewal counts only together with an original that has the same key, name and
+            // serial number. So a renewer can extend a certificate, but can't create a new
+            // identity.
             let original = intermediates
                 .last()
                 .filter(|it| has_same_key(it, certificate));
@@ -287,6 +292,7 @@ fn has_same_key(one: &CertificateDer<'_>, other: &CertificateDer<'_>) -> bool {
     }
 }
 
+/// A value that was read from a file, with the SHA-256 of the file's content.
 type Read<T> = Result<(T, [u8; 32]), PeerError>;
 
 fn read_renewer(files: &PeerFiles, me: &Peer) -> Read<Option<Arc<Authority>>> {

@@ -90,7 +90,8 @@ impl PeerIdentity {
         Some(pem(&self.tls_proof()?.credentials().pair.cert))
     }
 
-    /// Returns the chain that `peer` should show: the newer of `shown` and `recorded`, renewed if it is due.
+    /// Returns the certificate chain that `peer` should use from now on. That is the newer of the
+    /// chain that it has `presented` and the one `recorded` earlier, renewed if a renewal is due.
     ///
     /// # Errors
     /// See [`RenewalError`]. An invalid `recorded` is ignored.
@@ -112,7 +113,8 @@ impl PeerIdentity {
         };
         let newest = recorded.filter(is_newer).unwrap_or(presented);
         let (current, original) = (&newest.current, &newest.original);
-        // A renewal across two roots would become invalid when `certs replace finish` drops one of them.
+        // The renewer must be from the same root as the original. Otherwise the renewal would need
+        // both roots, and would become invalid when `certs replace finish` drops one of them.
         let renewer = credentials.renewer.as_ref();
         let renewer = renewer.filter(|it| it.certificate().signer == original.signer);
         let renewer = renewer.ok_or(RenewalError::NoRenewer)?;
@@ -160,7 +162,7 @@ impl PeerIdentity {
 
 /// An original or a renewal that is valid, except that it may have expired.
 struct Chain {
-    /// The last one is the original.
+    /// The original alone, or the renewal, the renewer and the original.
     certificates: Vec<CertificateDer<'static>>,
     current: PeerCertificate,
     original: PeerCertificate,
@@ -200,7 +202,8 @@ impl Chain {
     }
 }
 
-/// Whether half of a lifetime or less is left, and `issuer` lasts longer.
+/// Returns whether `current` should be renewed: at most half of the original's lifetime is left,
+/// and `issuer` expires later, so that a renewal would gain time.
 fn is_due(current: &PeerCertificate, original: &PeerCertificate, issuer: &PeerCertificate) -> bool {
     current.left(now()) <= original.life() / 2 && current.ends < issuer.ends
 }

@@ -48,6 +48,8 @@ impl Replays {
         Ok(())
     }
 
+    /// Raises the floor after a request with the time `admitted_ms`, and drops the requests below
+    /// it.
     fn forget(&mut self, admitted_ms: u64) {
         // One sender's clock may be a window ahead, and another's a window behind.
         let floor_ms = admitted_ms.saturating_sub(2 * WINDOW_MS);
@@ -64,7 +66,8 @@ impl Replays {
 /// Maximum sum of the clock skew between two machines and a request's time in transit.
 pub(super) const WINDOW_MS: u64 = 60_000;
 
-/// About 30 MB. Above 8,000 requests a second, this limit narrows the window.
+/// Maximum number of remembered requests, which take about 30 MB. Above 8,000 requests a second,
+/// this limit raises the floor early and so narrows the time window.
 const MAX_SEEN: usize = 1 << 20;
 
 #[cfg(test)]

@@ -128,7 +128,8 @@ impl Secrets {
     }
 }
 
-/// `parse` gives `None` for a line that it does not know.
+/// Parses each line that is not empty or a comment. `parse` gets the line's words, and returns
+/// `None` for a line that it does not recognize.
 fn parse_lines<T>(
     text: &str,
     parse: impl Fn(&[&str]) -> Option<Result<T, SecretError>>,

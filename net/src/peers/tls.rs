@@ -85,7 +85,8 @@ impl TlsProof {
         error.map_or(Ok(()), Err)
     }
 
-    /// Returns `false` and changes nothing if `old` is no longer current: a reload and a renewal can coincide.
+    /// Replaces the credentials `old` with `new`. Returns `false` and changes nothing if `old` is
+    /// no longer current, which happens when a reload and a renewal coincide.
     pub(super) fn replace(&self, old: &Arc<Credentials>, new: Credentials) -> bool {
         let mut credentials = self.credentials.write();
         let is_current = Arc::ptr_eq(&credentials, old);
@@ -136,7 +137,8 @@ impl TlsProof {
         Ok(peer)
     }
 
-    /// Without `node`, the server must be a gateway or worker.
+    /// Returns a TLS transport to `host` that accepts only the storage node named `node`. Without
+    /// `node`, it accepts any gateway or worker.
     pub(super) fn wire(
         self: &Arc<Self>,
         host: &str,
@@ -256,7 +258,8 @@ impl ServerCertVerifier for ExpectedServer {
     ) -> Result<ServerCertVerified, Error> {
         let usage = match self.node {
             Some(_) => KeyUsage::server_auth(),
-            // A third-party issuer may give gateways and workers only this usage.
+            // Check a gateway or worker for client usage although it is the server here, because a
+            // third-party issuer may have given its certificate only that usage.
             None => KeyUsage::client_auth(),
         };
         let credentials = self.proof.credentials();

@@ -1,8 +1,8 @@
 //! Tracks a connection's activity, and decides when it has timed out.
 //!
-//! The socket and each request update the state, and the connection's timer reads it. hyper has a
-//! timeout for heads, but no idle timeout that would not also shorten the time for a head, and none
-//! for a client that stops reading.
+//! The socket and each request update the state, and the connection's timer reads it. hyper's own
+//! timeouts don't suffice. It uses one timeout both for an idle connection and for reading a
+//! request's *head* (its request line and headers), and has none for a client that stops reading.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -58,7 +58,8 @@ pub(crate) struct Activity {
     pub(super) backlog: Backlog,
     pub(super) pipes: Pipes,
     pub(super) tls_version: OnceLock<super::TlsVersion>,
-    /// One of [`Limits::max_kept_buffers`].
+    /// The permit to stay open with a large read buffer, if the connection has one. See
+    /// [`Limits::max_kept_buffers`].
     pub(super) kept_buffer: OnceLock<OwnedSemaphorePermit>,
 }
 

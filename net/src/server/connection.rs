@@ -1,9 +1,9 @@
 //! Serves one HTTP connection, from accept to close.
 //!
 //! The steps are: the PROXY header, a connection slot, the TLS handshake, and then hyper. For each
-//! request it takes request slots, validates the head and calls the service. A *slot* is one unit
-//! of a limit in [`Limits`]. A connection that gets no slot is still served briefly, so that its
-//! client receives a "slow down" response.
+//! request it takes request slots, validates the *head* (the request line and headers) and calls
+//! the service. A *slot* is one unit of a limit in [`Limits`]. A connection that gets no slot is
+//! still served briefly, so that its client receives a "slow down" response.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -80,12 +80,16 @@ impl<S: HttpService> Shared<S> {
         self.limits.is_draining.load(Ordering::Relaxed) || self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// A TLS handshake and the request after it each get this time, and both must end well before the stop's deadline.
+    /// Returns how long a connection may still take for its TLS handshake once the server is
+    /// stopping, and then again for one request. Both together must end well before the shutdown
+    /// deadline.
     fn stop_grace(&self) -> Duration {
         STOP_GRACE.min(self.limits.stop_deadline / 4)
     }
 
-    /// Whether the connection may stay open after a body of this length, by which its read buffer may have grown.
+    /// Returns whether the connection may stay open after a request body of this length. A long
+    /// body enlarges the connection's read buffer for good, so only a limited number of such
+    /// connections are kept.
     fn may_keep_buffer(&self, activity: &Activity, body_len: Option<u64>) -> bool {
         body_len.is_some_and(|len| len <= SHORT_BODY_BYTES)
             || activity.kept_buffer.get().is_some()
@@ -93,6 +97,8 @@ impl<S: HttpService> Shared<S> {
                 .is_ok_and(|permit| activity.kept_buffer.set(permit).is_ok())
     }
 
+    /// Takes the slots for a request. If there are none, a service with a reserve may still get the
+    /// request from that reserve.
     fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<RequestSlots, AbortReason> {
         let (_slots, admission) = match self.take_slots(head, client) {
             Ok(slots) => (Some(slots), S::RESERVES.then(Admission::default)),
@@ -166,7 +172,7 @@ async fn serve<S: HttpService>(
 ) {
     let transport = &shared.transport;
     let deadline = Instant::now() + shared.limits.handshake_timeout;
-    // The connection counts as the proxy's until its PROXY header has named the client.
+    // Until its PROXY header has named the client, the connection is attributed to the proxy.
     let announced = transport.read_proxy_header(&mut socket, peer);
     let Some(announced) = with_deadline(announced, deadline, peer, shared).await else {
         return;
@@ -248,6 +254,8 @@ async fn with_deadline<T, S: HttpService>(
     }
 }
 
+/// Runs hyper on the connection until it closes, and enforces timeouts, eviction and shutdown.
+/// Without a `slot`, every request is refused.
 async fn drive<S: HttpService>(
     wire: Wire,
     peer: Peer,
@@ -264,7 +272,8 @@ async fn drive<S: HttpService>(
     };
     let mut evicted = pin!(evicted);
     let (certificates, socket) = (wire.client_certificates(), wire.socket().clone());
-    // HTTP/2 has no `Connection: close`.
+    // HTTP/2 has no `Connection: close`. A request uses this to have the loop below send GOAWAY
+    // instead.
     let go_away = Notify::new();
     let is_first = AtomicBool::new(true);
     let service = service_fn(|request: Request<Incoming>| {
@@ -319,11 +328,13 @@ async fn drive<S: HttpService>(
     let mut connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
     let mut tick = ticks(&shared.limits);
     let mut stopping = false;
-    // Each poll locks the token, so connections must not share one.
+    // Each poll of a cancellation token takes its lock, so each connection polls child tokens of
+    // its own.
     let (stop, abort) = (shared.stop.child_token(), shared.abort.child_token());
     let mut stopped = pin!(async {
         stop.cancelled().await;
-        // hyper would close the connection as idle, although its client may have sent a whole request.
+        // Give a request that is just arriving some time. hyper would close the connection as idle,
+        // although its client may already have sent the whole request.
         let is_next_arriving =
             !activity.has_requests() && (activity.has_partial_head() || socket.has_waiting_input());
         if is_first.load(Ordering::Relaxed) || is_next_arriving {
@@ -339,13 +350,15 @@ async fn drive<S: HttpService>(
                         shared.report_close(activity, peer.address, AbortReason::BadHead);
                     }
                 } else if activity.is_h2() || socket.has_waiting_input() {
-                    // An HTTP/2 client sends window updates while it reads the end of a response.
+                    // Input may still arrive: an HTTP/2 client sends window updates while it reads
+                    // the end of a response. Closing with unread input would reset the connection.
                     activity.set_unread_input();
                 }
                 return;
             }
             () = stopped.as_mut(), if !stopping => {
-                // hyper would wait for the rest of a first head.
+                // No request has begun. Close at once, because hyper's graceful shutdown would wait
+                // for the rest of the first request's headers.
                 if is_first.load(Ordering::Relaxed) && !activity.is_h2() {
                     return;
                 }
@@ -513,11 +526,13 @@ fn builder(limits: &Limits, streams: &Arc<Semaphore>) -> auto::Builder<Streams> 
     builder
         .http1()
         .timer(TokioTimer::new())
-        // `Activity` watches heads: hyper's timeout would also end a connection that is only idle.
+        // `Activity` enforces the timeout for request headers. hyper's timeout would also end a
+        // connection that is only idle.
         .header_read_timeout(None)
         .max_headers(MAX_PARSED_HEADERS)
         .max_buf_size(limits.buffer_bytes)
-        // Otherwise hyper may copy the placeholders of `Splicer`.
+        // Without vectored writes hyper may copy the body, and the socket would no longer recognize
+        // the placeholders of `Splicer` by their address.
         .writev(true)
         .half_close(false);
     builder

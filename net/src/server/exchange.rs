@@ -42,8 +42,8 @@ pub(super) struct Exchange {
 /// The slots that a request holds until its response has been sent.
 #[derive(Debug)]
 pub(super) struct RequestSlots {
-    /// Among all requests, and among the writes if it is one. `None` for a request that was
-    /// admitted beyond the limits, from the reserve.
+    /// The slot among all requests and, for a write, the slot among the writes. `None` for a
+    /// request that was admitted beyond the limits, from the listener's reserve.
     pub(super) _slots: Option<(RequestSlot, Option<RequestSlot>)>,
     pub(super) admission: Option<Admission>,
 }
@@ -177,7 +177,8 @@ impl Exchange {
         let body_reason = self.body.as_ref().and_then(|body| body.abort_reason());
         let unfinished = (!is_complete).then_some(AbortReason::ClientClosed);
         match self.abort_reason.or(body_reason).or(unfinished)? {
-            // To a request, a close by the server looks like a close by the client.
+            // To a request, a close by the server looks like a close by the client. So prefer the
+            // reason that the server has recorded, if there is one.
             closed @ AbortReason::ClientClosed => self.activity.close_reason().or(Some(closed)),
             reason => Some(reason),
         }
@@ -233,7 +234,8 @@ impl Drop for Exchange {
                 .record("elapsed_ms", outcome.elapsed.as_secs_f64() * 1000.0);
         }
         self.log(match &outcome {
-            // HTTP/2 takes the last piece before the client has it.
+            // On HTTP/2, a response counts as complete once hyper has its last piece, even if the
+            // client then reads too slowly and the stream is reset.
             Some(outcome) if outcome.complete && reason != Some(AbortReason::SlowDownload) => {
                 "answered"
             }

@@ -22,12 +22,14 @@ const MIN_FREEZE: Duration = Duration::from_secs(1);
 /// How long a process takes to read the requests that arrived while it was frozen.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// In milliseconds since [`STARTED`]. Only the ticking thread writes them, and an end of 0 means no freeze.
+/// This time and the next two are milliseconds since [`STARTED`]. Only the ticking thread writes
+/// them. A `FREEZE_END` of 0 means that there was no freeze.
 static LAST_TICK: AtomicU64 = AtomicU64::new(0);
 static FREEZE_START: AtomicU64 = AtomicU64::new(0);
 static FREEZE_END: AtomicU64 = AtomicU64::new(0);
 
-/// A thread ticks, because a task would also be late when the runtime is only busy.
+/// When the detection started. The first use starts a thread that records a tick every [`TICK`]. It
+/// is a thread because a task would also be late when the runtime is only busy.
 static STARTED: LazyLock<std::time::Instant> = LazyLock::new(|| {
     std::thread::spawn(|| {
         loop {
@@ -62,7 +64,7 @@ pub(super) fn watch(listener: &TcpListener) -> io::Result<()> {
     Ok(setsockopt(listener, ReceiveTimestampns, &true)?)
 }
 
-/// The time since the start of a freeze that ended within `recent`.
+/// Returns the time since the last freeze began, if that freeze ended at most `recent` ago.
 pub fn freeze_within(recent: Duration) -> Option<Duration> {
     let (now, last) = (now_ms(), LAST_TICK.load(Ordering::SeqCst));
     // After a freeze, a request may run before the ticking thread does.
@@ -77,7 +79,8 @@ pub fn freeze_within(recent: Duration) -> Option<Duration> {
 /// When a socket's next bytes arrived, if the process was just frozen.
 pub(super) fn arrival_of_input(stream: &TcpStream) -> Option<Instant> {
     let frozen = freeze_within(CATCH_UP)?;
-    // The kernel's stamp is by the wall clock, which may have been set since.
+    // The kernel's timestamp is wall-clock time, and the clock may have been set since. So cap the
+    // age at the time since the freeze began.
     let unread = unread_for(stream).map_or(frozen, |it| it.min(frozen));
     Instant::now().checked_sub(unread)
 }

@@ -1,4 +1,4 @@
-//! Checks that a request's head is unambiguous and of bounded size.
+//! Checks that a request's head (its request line and headers) is unambiguous and of bounded size.
 //!
 //! hyper refuses invalid HTTP: conflicting lengths, a final encoding other than chunked, folded
 //! lines and bad names. If a request has both a length and an encoding, hyper uses the encoding and

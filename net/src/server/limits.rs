@@ -1,7 +1,8 @@
 //! All limits on the resources that a client may use, each with its reason.
 //!
 //! Most limits scale with the process's memory and open files. A connection or request takes one
-//! *slot* of its limit for as long as it lasts.
+//! *slot* of its limit for as long as it lasts. The *head* of a request is its request line and
+//! headers.
 
 pub(crate) mod counts;
 pub(crate) mod pressure;
@@ -108,7 +109,7 @@ impl Default for Limits {
         Self {
             max_connections: 8192,
             buffer_bytes: READ_BUFFER_BYTES,
-            // An eighth of the memory.
+            // With 512 KiB each, these buffers take an eighth of the base memory of 2 GiB.
             max_kept_buffers: 512,
             max_requests: 2048,
             max_writes: 2048,
@@ -133,8 +134,9 @@ const MAX_MEMORY_MIB: u64 = 32 << 10;
 
 /// Minimum upload rate. A slower body would hold its resources for hours.
 pub(super) const MIN_BODY_BYTES_PER_SEC: u64 = 1 << 10;
-/// Minimum upload rate while other requests wait for memory: 500 kbit/s, which a phone achieves.
-/// Its window is shorter than the wait for memory (10 s), so that the waiting requests succeed.
+/// Minimum upload rate while other requests wait for memory: 500 kbit/s, which a phone achieves. It
+/// is averaged over less time than a request waits for memory (10 s), so that slow uploads are
+/// aborted before the waiting requests time out.
 pub(super) const PRESSURE_BYTES_PER_SEC: u64 = 64 << 10;
 pub(super) const PRESSURE_WINDOW: Duration = Duration::from_secs(2);
 /// Interval between rate checks of a stalled client, because memory pressure may begin in the
@@ -148,7 +150,8 @@ pub(super) const SOCKETS_PER_SLOT: usize = 2;
 pub(super) const MAX_REFUSED_CONNECTIONS: usize = 64;
 /// Timeout for refusing such a connection: handshake, head and response.
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A PUT at 4+2 has six fragments open, and a folder of each while it is made durable.
+/// Open files for each write. A PUT with the erasure code 4+2 has six fragment files open, and also
+/// the folder of each while it is synced.
 const FILES_PER_WRITE: usize = 12;
 
 /// Minimum download rate. A slower response would hold its memory for hours.

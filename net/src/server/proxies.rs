@@ -1,8 +1,9 @@
 //! Proxies in front of a listener, and the address of the client behind them.
 //!
-//! An operator names the proxies' addresses and the *one* way in which they name the client: if several were trusted, a
-//! client could use the one that its proxy does not set. Any other forwarding header can only take rights away: it makes
-//! the client's address [unknown](UnknownClient).
+//! An operator configures the proxies' addresses, and the *one* header or protocol by which they
+//! pass on the client's address. If several were trusted, a client could forge the one that its
+//! proxy does not set. Any other forwarding header can only take rights away: it makes the client's
+//! address [unknown](UnknownClient).
 
 mod forwarded;
 mod header;
@@ -19,7 +20,7 @@ pub use networks::{Network, Networks};
 
 use super::transport::{Peer, Scheme};
 
-/// How proxies name the client.
+/// How proxies pass on the client's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NamedBy {
     /// No header is used. The client is the connection's peer.
@@ -90,8 +91,10 @@ impl Proxies {
         )
     }
 
-    /// Returns the nearest untrusted sender, and whether it is a proxy. Each proxy appends its own
-    /// peer, so all earlier hops come from that untrusted sender.
+    /// Follows `hops` back from the connection's peer, and returns the first sender that is not a
+    /// trusted proxy, and whether that sender is itself a proxy. Each proxy appends the address of
+    /// its own peer, so the hops before that point were supplied by the untrusted sender and prove
+    /// nothing.
     fn nearest_untrusted(&self, mut hops: Vec<forwarded::Hop>, peer: Peer) -> (Peer, bool) {
         let mut found = peer;
         while self.trusted.contains(found.address.ip())
@@ -107,7 +110,9 @@ impl Proxies {
     }
 }
 
-/// A trusted proxy may name its client twice, as HAProxy does with `send-proxy` and `option forwardfor`.
+/// Returns whether any of `hops` is not `client`. Hops that only repeat `client` are harmless: a
+/// trusted proxy may pass on the address twice, as HAProxy does with `send-proxy` and `option
+/// forwardfor`.
 fn names_another_client(hops: &[forwarded::Hop], client: Peer) -> bool {
     let own = client.address.ip().to_canonical();
     hops.iter()

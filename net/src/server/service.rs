@@ -110,12 +110,14 @@ pub trait HttpService: Send + Sync + 'static {
     /// Whether HTTP/1 responses spell header names as AWS does, instead of in lower case.
     const SPELLS_AS_AWS: bool = false;
 
-    /// Whether clients on this machine have more rights. A proxy's loopback client then gets the proxy's address,
-    /// because it is on the proxy's machine.
+    /// Whether the service gives more rights to clients on this machine. If so, a client that a
+    /// proxy reports with a loopback address gets the proxy's address instead, because that client
+    /// is on the proxy's machine and not on this one.
     const FAVORS_LOOPBACK: bool = false;
 
-    /// Whether a few requests beyond the limits reach the service, which must then claim their
-    /// [`Admission`](super::Admission).
+    /// Whether a few requests beyond the limits still reach the service. After authenticating a
+    /// request, the service must then call `claim` on its [`Admission`](super::Admission), which
+    /// refuses the request if its caller is too busy.
     const RESERVES: bool = false;
 
     /// Whether the service queues this write itself, so that it is not refused at the limit of writes.
@@ -123,7 +125,8 @@ pub trait HttpService: Send + Sync + 'static {
         false
     }
 
-    /// Waits for the requests that continue without their connections. A stop gives them the rest of its deadline.
+    /// Waits for requests that the service is still finishing in the background after their
+    /// connections closed. At shutdown they get the rest of the deadline.
     fn finish_detached(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }

@@ -16,7 +16,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 
-/// The names of most responses. A name needs a line for each time that a response can have it.
+/// The header lines of the template for most responses. Only the names matter. A name needs one
+/// line for each time that it can occur in a response.
 const USUAL_LINES: &str = "\
     Accept-Ranges: x\r\n\
     Connection: x\r\n\
@@ -51,7 +52,8 @@ const RARE_LINES: &str = "\
     X-Content-Type-Options: x\r\n";
 
 thread_local! {
-    // A clone counts a reference for each name. Threads that shared the counter would contend for it.
+    // Each thread has its own templates. Cloning one increments a reference count for each name,
+    // and threads would contend for shared counts.
     static USUAL: Extensions = parse_template(USUAL_LINES);
     static ALL: Extensions = parse_template(&[USUAL_LINES, RARE_LINES].concat());
 }

@@ -81,7 +81,8 @@ impl StreamReadRate {
 #[derive(Clone)]
 pub(super) struct Streams {
     limits: Limits,
-    /// Permits for this connection alone, so that no other can take all streams from it.
+    /// Permits for this connection alone, so that it can run a few streams even if other
+    /// connections hold all shared permits.
     own: Arc<Semaphore>,
     /// Permits for all connections of the listener.
     shared: Arc<Semaphore>,
@@ -103,8 +104,8 @@ where
     F::Output: Send + 'static,
 {
     fn execute(&self, stream: F) {
-        // A refusal needs a task too, for as long as its client does not read it. Beyond the limit
-        // the stream is dropped, which resets it.
+        // Even a refused request needs a task, until its client has read the refusal. So streams
+        // have their own limit. Beyond it the stream is dropped, which resets it.
         let mut pools = [&self.own, &self.shared].into_iter();
         let Some(permit) = pools.find_map(|it| Arc::clone(it).try_acquire_owned().ok()) else {
             return;

@@ -127,7 +127,8 @@ impl Tls {
                 .with_safe_default_protocol_versions()?
                 .with_no_client_auth()
                 .with_cert_resolver(Arc::<ReloadablePair>::clone(&reloadable));
-            // OpenSSL's clients put AES-256 first.
+            // OpenSSL's clients put AES-256 first. Override their order to get the faster AES-128,
+            // if this processor accelerates AES.
             config.ignore_client_order = has_aes_instructions();
             config.alpn_protocols = ALPN.iter().map(|name| name.to_vec()).collect();
             Ok::<_, TlsError>(config)
@@ -166,8 +167,9 @@ impl Tls {
         }
     }
 
-    /// For a plain admin listener, which then also accepts the connections of [`PeerIdentity::admin_wire`].
-    /// `None` if `peers` has no certificate.
+    /// Returns the TLS configuration for an admin listener that serves plain HTTP. The listener
+    /// then also accepts TLS from the cluster's own processes ([`PeerIdentity::admin_wire`]) on the
+    /// same port. `None` if `peers` has no certificate.
     pub fn beside_plain(peers: &PeerIdentity) -> Option<Self> {
         Some(Self {
             is_optional: true,
@@ -183,7 +185,7 @@ impl Tls {
     pub fn reload(&self) -> Result<Reloaded, TlsError> {
         for other in self.by_name.iter() {
             match other.reload() {
-                // This error is repeated every few seconds.
+                // Don't log an unreadable file, because that would repeat every few seconds.
                 Ok(_) | Err(TlsError::Unreadable { .. }) => {}
                 Err(error) => warn!(%error, "keeping the previous TLS certificate"),
             }
@@ -242,7 +244,8 @@ impl Tls {
         self.reloadable.as_ref()?.replacement()
     }
 
-    /// Serves `replacement` instead of the files, until it expires or they have a certificate that was issued after it
+    /// Serves `replacement` instead of the pair in the files. The files take over again when the
+    /// replacement expires, or when they hold a certificate that was issued after the replacement
     /// was set.
     pub fn replace(&self, replacement: Replacement) {
         if let Some(reloadable) = &self.reloadable {
@@ -269,7 +272,8 @@ impl Tls {
             |tls: &Self| (tls.served().zip(name)).is_some_and(|(it, name)| it.covers(name));
         let other = self.by_name.iter().find(|it| covers(it) && !covers(self));
         let tls = other.unwrap_or(self);
-        // A client sends a key share for its first group. Any other choice costs a second hello.
+        // A client sends a key share only for its first group, and any other choice costs a round
+        // trip. So use P-384 if the client prefers it.
         let mut offered = hello.named_groups().unwrap_or_default().iter();
         let first = offered.find(|it| FAST_GROUPS.contains(it) || **it == NamedGroup::secp384r1);
         match (first, &tls.with_p384) {
@@ -367,7 +371,8 @@ pub(crate) fn provider() -> CryptoProvider {
     let mut provider = crate::wire::crypto_provider();
     let suites = &mut provider.cipher_suites;
     suites.sort_by_key(|it| !PREFERRED.contains(&it.suite()));
-    // rustls chooses P-384 whenever both sides have it, whatever their order.
+    // Leave out the slow P-384, because rustls would choose it whenever both sides have it,
+    // whatever their order.
     let groups = &mut provider.kx_groups;
     groups.retain(|it| FAST_GROUPS.contains(&it.name()));
     provider
@@ -459,8 +464,8 @@ fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
         path: path.to_owned(),
         source,
     })?;
-    // Other bytes go to the PEM parser as they are. It skips comments in any encoding, and the
-    // error for a DER file says how to convert it.
+    // Content that is not valid text goes to the PEM parser unchanged. The parser skips comments in
+    // any encoding, and the error for a DER file says how to convert it.
     Ok(decode_text(&content).map_or(content, String::into_bytes))
 }
 

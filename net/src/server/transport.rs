@@ -122,7 +122,8 @@ impl Transport {
                 .tls_version
                 .get_or_init(|| TlsVersion(if is_tls_1_2 { "1.2" } else { "1.3" }));
         }
-        // HTTP/2 writes frame by frame, and one stream's frames must not wait behind more of another's.
+        // Enlarge the TLS write buffer only for HTTP/1.1. On HTTP/2, a larger buffer would make the
+        // frames of one stream wait behind more data of another.
         if session.alpn_protocol() != Some(b"h2") {
             session.set_buffer_limit(Some(TLS_WRITE_BYTES.min(limits.buffer_bytes)));
         }

@@ -88,7 +88,9 @@ impl AsyncRead for Wire {
     }
 }
 
-/// hyper's buffer grows with the reads, and a larger one leaves the processor's cache. Below TLS that saves no system call.
+/// How much decrypted data one read returns. hyper enlarges its buffer as long as reads fill it,
+/// and a larger buffer no longer fits the processor's cache. With TLS, larger reads would save no
+/// system call either.
 const TLS_READ_BYTES: usize = 64 << 10;
 
 /// Reads about [`TLS_READ_BYTES`] at most.

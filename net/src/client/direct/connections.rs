@@ -3,9 +3,9 @@
 //! Requests that find no idle connection queue, and the oldest gets the next one that is returned or opened. If each waited
 //! for its own handshake, later requests would overtake it on returned connections, and a download would stall behind it.
 //!
-//! A handshake takes two round trips, and a transfer from a distant server multiplies its requests
-//! every few round trips. So spare connections are opened before a request needs them: a few to
-//! start with, and more while a transfer grows.
+//! A handshake takes two round trips, and a transfer from a distant server multiplies its number of
+//! parallel requests every few round trips. So spare connections are opened before a request needs
+//! them: a few to start with, and more while a transfer grows.
 
 use std::collections::VecDeque;
 use std::io;
@@ -50,11 +50,13 @@ struct Idle {
 enum Origin {
     Returned,
     OpenedForWaiter,
+    /// Opened in advance by `keep_ready`.
     KeptReady,
+    /// Opened in advance by `prepare_growth`.
     Growth { _permit: SemaphorePermit<'static> },
 }
 
-/// Counts a request until it is dropped.
+/// Counts one request in `State::requests` until it is dropped.
 pub(super) struct Lease(Arc<Connections>);
 
 impl Connections {
@@ -177,14 +179,16 @@ impl State {
         }
     }
 
-    /// Cancels a handshake that has not begun, if the others suffice for the waiters.
+    /// Decides whether a handshake that has not begun is unnecessary, because the other handshakes
+    /// suffice for the waiters. If so, no longer counts it and returns `true`.
     fn cancel_surplus(&mut self) -> bool {
         let is_surplus = self.live_waiters() < self.opening;
         self.opening -= usize::from(is_surplus);
         is_surplus
     }
 
-    /// Reports a failed handshake to the oldest waiter, unless the others suffice for the waiters.
+    /// Reports a failed handshake to the oldest waiter, unless the remaining handshakes suffice for
+    /// the waiters.
     fn fail_waiter(&mut self, error: io::Error) {
         if self.live_waiters() > self.opening
             && let Some(waiter) = self.waiters.pop_front()
@@ -201,16 +205,18 @@ impl State {
 
 /// Enough for a response head with a small body. Longer reads bypass the buffer.
 const BUFFER_BYTES: usize = 8 << 10;
-/// A distant region has hundreds of small reads in flight.
+/// Maximum number of idle connections. Reading from a distant region takes hundreds of small
+/// parallel requests.
 const MAX_IDLE: usize = 512;
 /// Connections that are ready for the first requests of a transfer.
 const READY_CONNECTIONS: usize = 2;
-/// The window of reads from a distant server grows by up to this factor in a round trip.
+/// The number of parallel reads from a distant server grows by up to this factor in a round trip.
 const GROWTH_FACTOR: usize = 8;
 /// A pool with this many connections opens no spare ones, because a transfer then grows by larger
 /// reads and not by more reads.
 const MAX_GROWN_CONNECTIONS: usize = 64;
-/// The spares that all pools of a process may have for growth, whatever the number of servers.
+/// Limits the spare connections that all pools of the process together open for growing transfers,
+/// however many servers there are.
 static GROWTH_PERMITS: Semaphore = Semaphore::const_new(192);
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Self-issued HTTPS certificates, for a cluster that has none from another authority.
 //!
-//! Their root differs from the peers' root, so that the latter can be replaced without changing any
-//! client. It delegates to an *issuer*, whose key is on the machines so that they can renew their
-//! certificates. Browsers trust a root for every site, so the issuer is limited to the cluster's
-//! own DNS names.
+//! They have their own root authority, separate from the one for certificates between the cluster's
+//! processes. That other root can then be replaced without changing any client. The HTTPS root
+//! delegates to an *issuer*, an intermediate authority whose key is on the machines so that they
+//! can renew their certificates. Browsers trust a root for every site, so the issuer is limited to
+//! the cluster's own DNS names.
 
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,
@@ -73,6 +74,6 @@ fn alternative_names(hosts: &[String]) -> Result<Vec<SanType>, rcgen::Error> {
     Ok(CertificateParams::new(hosts)?.subject_alt_names)
 }
 
-/// A new root must be given to every client, so it outlives the machines.
+/// Replacing the root means installing it on every client, so it is made to outlive the machines.
 const ROOT_LIFETIME: Duration = Duration::days(30 * 365);
 const SERVER_LIFETIME: Duration = Duration::days(90);

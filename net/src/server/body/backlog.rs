@@ -18,12 +18,13 @@ const LONG_WAIT: Duration = Duration::from_millis(100);
 /// hold less.
 const FAST_CLIENT_BYTES: u64 = 2 << 20;
 
-/// The backlog of one connection. Only the connection's own task uses it.
+/// The response bytes of one connection that wait in memory. Only the connection's own task uses
+/// it.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// Bytes given to hyper since the last complete flush.
     queued_bytes: AtomicU64,
-    /// Bytes written to the socket since the last long wait.
+    /// Bytes written to the socket since it was last blocked for [`LONG_WAIT`] or more.
     bytes_since_stall: AtomicU64,
     body: AtomicWaker,
 }

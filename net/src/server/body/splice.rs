@@ -54,7 +54,8 @@ impl Pipe {
         Some((pipe, writer))
     }
 
-    /// Never blocks, because the pipe was filled before it was queued.
+    /// Returns the next bytes of the pipe for TLS to encrypt. Never blocks, because the pipe was
+    /// filled before it was queued.
     fn next_bytes(&mut self) -> io::Result<&[u8]> {
         if self.untaken.is_empty() {
             let len = self.unsent_bytes.min(PIECE_BYTES);
@@ -66,7 +67,8 @@ impl Pipe {
     }
 }
 
-/// An extension of GET requests over HTTP/1.1, for a service with [`crate::server::HttpService::SPLICES`].
+/// Lets a service send pipes as parts of its response. It is a request extension of GET requests
+/// over HTTP/1.1, for a service with [`crate::server::HttpService::SPLICES`].
 #[derive(Debug, Clone)]
 pub struct Splicer {
     pub(crate) activity: Arc<Activity>,
@@ -74,7 +76,7 @@ pub struct Splicer {
 }
 
 impl Splicer {
-    /// A shorter body is not worth the system calls of a pipe.
+    /// Returns the shortest body that is worth the system calls of a pipe.
     pub const fn min_bytes(&self) -> usize {
         if self.is_encrypted {
             4 * PIECE_BYTES
@@ -118,13 +120,15 @@ impl Pipes {
         }
     }
 
-    /// The same for TLS, whose vectored write is `write`.
+    /// Like `try_write`, for a TLS connection. Reads the next bytes from the pipe, and passes them
+    /// to `write` in place of the placeholder.
     pub(crate) fn poll_write_with(
         &self,
         parts: &[IoSlice<'_>],
         write: impl FnOnce(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        // The socket below TLS takes the lock too.
+        // Take the pipe out and release the lock, because `write` ends in `try_write`, which takes
+        // the same lock.
         let next = self
             .0
             .lock()
@@ -153,10 +157,13 @@ fn first_placeholder(parts: &[IoSlice<'_>]) -> Option<usize> {
         .position(|it| placeholders.contains(&it.as_ptr()))
 }
 
-/// A piece, its records and its packets fit into a core's own cache.
+/// How much is read from a pipe at a time for TLS. This much plaintext, with its TLS records and
+/// its packets, fits into a core's own cache.
 const PIECE_BYTES: usize = 128 << 10;
-/// Linux gives a user's pipes 64 MiB by default, and makes further ones tiny.
+/// Limits the open pipes of the process. By default Linux gives all pipes of a user 64 MiB, and
+/// makes further pipes tiny.
 static OPEN_PIPES: Semaphore = Semaphore::const_new(48);
 static PLACEHOLDER: LazyLock<Bytes> = LazyLock::new(|| vec![0; Pipe::MAX_BYTES].into());
-/// See `send(2)`: the head shares a packet with the body, so the client wakes once.
+/// The flag of `send(2)` that lets the response headers share a packet with the body, so that the
+/// client wakes only once.
 const MSG_MORE: i32 = 0x8000;

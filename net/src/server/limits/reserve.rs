@@ -1,10 +1,11 @@
 //! The *reserve*: a few requests beyond the listener's limits, for callers (access keys) that have
 //! few requests in progress.
 //!
-//! The limits count by address, because a request's key is known only after its authentication. So
-//! one busy key could shut out the other keys at its address, and from several addresses all keys
-//! and health checks. A request beyond the limits therefore still reaches the service, which refuses
-//! it if its caller is busy.
+//! The listener's limits count by client address, because a request's access key is known only
+//! after authentication. So one busy key could shut out the other keys at its address. If it used
+//! several addresses, it could shut out all keys and the health checks. A request beyond the limits
+//! is therefore admitted from the reserve. The service authenticates it, and then refuses it if its
+//! caller already has many requests in progress.
 
 use std::sync::{Arc, OnceLock};
 
@@ -49,7 +50,8 @@ pub struct Admission(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The limit that the request exceeds, and how many requests its caller may have.
+    /// Only for a request from the reserve: the limit that it exceeds, how many requests its caller
+    /// may have in progress, and its permit of the reserve.
     beyond_limit: Option<(AbortReason, usize, OwnedSemaphorePermit)>,
     caller: OnceLock<Arc<()>>,
 }

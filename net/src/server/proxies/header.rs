@@ -42,7 +42,8 @@ pub(in super::super) fn parse(bytes: &[u8]) -> Result<Parsed, HeaderError> {
     }
 }
 
-/// `PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n`. Not read by `ppp`, which accepts the port `+1` and refuses `080`.
+/// Parses a version 1 header, such as `PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n`. The crate
+/// `ppp` is not used for this, because it accepts the port `+1` and refuses `080`.
 fn parse_v1(bytes: &[u8]) -> Result<Parsed, HeaderError> {
     let searched = &bytes[..bytes.len().min(V1_MAX_LEN)];
     let Some(end) = searched.windows(2).position(|pair| pair == b"\r\n") else {

@@ -145,11 +145,13 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Returns whether the replacement takes precedence over the pair from the files.
+    /// Returns whether the replacement takes precedence over `files`, the pair from the configured
+    /// files.
     ///
-    /// Older files never take effect again, but renewed files do. A pair that renews itself takes
-    /// effect again only if the operator chooses it, because clients may no longer trust its
-    /// authority.
+    /// A valid pair in the files wins if it was issued after the replacement was set, or if the
+    /// replacement has expired. A pair that renews itself is always recent, and clients may no
+    /// longer trust its authority. So it wins only if the operator chose it after the replacement
+    /// was set.
     pub(super) fn overrides(&self, files: &TlsPair, now_ms: u64) -> bool {
         let is_valid = (files.begins_ms..files.ends_ms).contains(&now_ms);
         let is_newer = match files.renews_itself() {
