@@ -1,11 +1,14 @@
 //! Accounts, which own buckets, and their users.
+//!
+//! The *first account* is the built-in account that every store starts with. Only its principals
+//! can administer the cluster.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The canonical id of the first account. It equals the owner id that releases without accounts
-/// report.
+/// The canonical id of the first account. Releases that had no accounts reported this id as the
+/// owner of everything.
 pub const FIRST_CANONICAL_ID: &str =
     "d1580d2df7f24b6f5e2a861eba2918755c3a7246b7068817e349d8adc66a8566";
 /// The display name of the first account.
@@ -17,7 +20,7 @@ pub const FIRST_NAME: &str = "holdfast";
 pub struct AccountId(u64);
 
 impl AccountId {
-    /// The account that every store has. Only its principals can administer the cluster.
+    /// The built-in account that every store has. Only its principals can administer the cluster.
     pub const FIRST: Self = Self(100_000_000_001);
 
     /// Returns `None` if the number has more than 12 digits.

@@ -67,9 +67,11 @@ pub struct BucketAccess {
     pub ownership: ObjectOwnership,
     /// The public access block.
     pub block: PublicAccessBlock,
-    /// For a fork: the base buckets whose Denies on reading also apply here, nearest first.
+    /// If the bucket is a *fork*, which inherits the objects of a *base* bucket: its base, that
+    /// bucket's base, and so on. Their Denies on reading also apply to this bucket.
     pub bases: Vec<BaseBucket>,
-    /// Whether the audit log was written to the bucket, and the bucket has not been released since.
+    /// Whether the bucket is protected because the audit log was written to it. The protection
+    /// stays until an operator releases the bucket.
     pub holds_audit_log: bool,
 }
 

@@ -1,8 +1,10 @@
-//! Exposes the claims of a token as the condition keys `ISSUER:CLAIM` and `jwt:CLAIM`.
+//! Exposes the claims of an OpenID Connect token as the policy condition keys `ISSUER:CLAIM` and
+//! `jwt:CLAIM`.
 //!
 //! A claim has values, is absent, or is unknown. A Deny applies to an unknown claim, and an Allow
-//! does not. Any account can register any issuer with signing keys of its choice, so the claims
-//! count as unknown in the policies of all other accounts.
+//! does not. Any account can register any issuer with signing keys of its choice, and could thus
+//! forge that issuer's claims. So a token's claims count only in the policies of the account that
+//! registered its provider, and are unknown in all others.
 
 use std::borrow::Cow;
 
@@ -93,7 +95,8 @@ impl TokenClaims {
     }
 }
 
-/// Whether some token could give the key a value. In `iam:8443/realm:sub`, `iam` is a host.
+/// Whether the condition key could name a claim of some token. Keys of a service such as `iam:`
+/// can't, unless a port follows: in `iam:8443/realm:sub`, `iam` is the issuer's host name.
 pub(crate) fn may_be_claim(key: &str) -> bool {
     key.split_once(':').is_some_and(|(service, rest)| {
         !SERVICES.contains(&service) || rest.starts_with(|it: char| it.is_ascii_digit())

@@ -243,8 +243,8 @@ pub(crate) fn is_principal_key(key: &str) -> bool {
     principal_value(None, key).is_some()
 }
 
-/// Whether the key is a tag of a bucket or role. Such tags never grant permissions, because a
-/// caller can set them without having those permissions.
+/// Whether the key is a tag of a bucket or role. Such tags can make a Deny apply, but never an
+/// Allow. Otherwise a caller who may only set tags could give itself further permissions.
 pub(crate) fn is_resource_tag(key: &str) -> bool {
     ["aws:resourcetag/", "s3:buckettag/", "iam:resourcetag/"]
         .iter()

@@ -1,10 +1,10 @@
 //! Checks that a principal has the permissions that it is about to grant to another.
 //!
 //! The check is conservative: it can reject a harmless change, but never accepts one that grants
-//! more than the granter has. Each pair of an action pattern and a resource pattern must lie inside
-//! a single Allow of the granter, and outside all of the granter's Denies. The granter's *key
-//! limit*, an optional policy that caps what its access key may do, must pass the same test. Bucket
-//! policies and ACLs are not read.
+//! more than the granter has. Each granted pair of an action pattern and a resource pattern must
+//! lie inside a single Allow of the granter, and outside all of the granter's Denies. The granter's
+//! *key limit*, an optional policy that caps what its access key may do, must pass the same test.
+//! Bucket policies and ACLs are not read.
 //!
 //! A granter *covers* a permission if it has that permission itself. The IAM service calls these
 //! checks before it stores a policy or creates a key.
@@ -63,7 +63,8 @@ pub fn covers_change(
 
 /// Checks that the granter has every permission of `target`, and so may create a key for it.
 ///
-/// Only an unlimited root key of the first account covers an identity in another account.
+/// An identity in another account is covered only by an unlimited root key of the *first account*,
+/// the built-in account that administers the cluster.
 ///
 /// # Errors
 /// The first permission that is not covered.
@@ -93,8 +94,9 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
     // suffices.
     match &target.key_limit {
         Some(KeyLimit::Policy(limit)) if covers_all(&[limit]).is_ok() => Ok(()),
-        // Bucket policies may allow the user more than its own policies do, and the granter's limit
-        // restricts those grants too.
+        // The granter creates a key for its own user, but has a key limit itself. Bucket policies
+        // may allow that user more than the user's own policies do, and the new key would get those
+        // grants without the granter's limit. So the granter must cover everything.
         _ if is_same_holder => {
             covers_statement(granter, &Statement::unconditional(Effect::Allow), &[])
         }
@@ -137,6 +139,7 @@ fn keeps_restrictions(granter: &Identity, target: &Identity) -> Result<(), NotCo
     })
 }
 
+/// Returns the statements with this effect that `policy` has and `other` lacks.
 fn only_in<'a>(
     policy: Option<&'a AccessPolicy>,
     other: Option<&'a AccessPolicy>,
@@ -292,8 +295,9 @@ impl Right<'_> {
     }
 
     fn is_allowed_by(&self, allow: &Statement) -> bool {
-        // A Deny also applies where its conditions can't be evaluated, and an Allow does not. So
-        // the same condition on the granter's Allow does not cover the removal of a Deny.
+        // The granter's Allow may have conditions only if the granted Allow has the same ones, and
+        // they don't depend on who is asking. That does not work for the removal of a Deny: a Deny
+        // also applies where its conditions can't be evaluated, and an Allow does not.
         let conditions_follow = allow.conditions.iter().all(|condition| {
             self.given.effect == Effect::Allow
                 && !condition.depends_on_principal()
@@ -312,8 +316,8 @@ impl Right<'_> {
             || self.resource_is(|resource| resource.is_outside(&deny.resources, &self.granter))
     }
 
-    /// Applies `test` to the resource. A Deny whose resource has a request variable counts as
-    /// applying to every resource.
+    /// Applies `test` to the resource pattern. If `given` is a Deny whose resource has a variable
+    /// from the request, `test` gets all resources instead, because such a Deny can apply to any.
     fn resource_is(&self, test: impl Fn(Part<'_>) -> bool) -> bool {
         let mut keys = self.given.resources.patterns.iter().flat_map(Pattern::keys);
         if self.given.effect == Effect::Deny && !keys.all(is_principal_key) {

@@ -62,7 +62,8 @@ pub(crate) enum Reason<'a> {
     PartialDeny(Cited<'a>),
     /// The Deny applies to the named base bucket of a fork.
     BaseDeny(Cited<'a>, &'a str),
-    /// The action could publish objects that the caller may not read in this base bucket.
+    /// The action could make a fork public, and so expose objects that the caller may not read in
+    /// the named base bucket.
     OpensBase(Cited<'a>, &'a str),
     /// The action changes the audit log's bucket, and the caller lacks the permission for that.
     AuditLog,
@@ -70,12 +71,16 @@ pub(crate) enum Reason<'a> {
     NoResourceAllow(NearMiss<'a>),
     NotTrusted(NearMiss<'a>),
     OutsideKeyLimit(NearMiss<'a>),
+    /// The request is outside the limit of a legacy key, which is one that `holdfast admin key
+    /// create` made (`KeyLimit::Released`).
     OutsideReleasedLimit(&'a KeyPolicy),
+    /// No legacy key may perform this action.
     NotForReleasedKeys,
     ForeignObject(&'a Account),
     /// The named setting of the public access block overrides an Allow or a grant.
     Blocked(&'static str),
     Unsigned,
+    /// The action administers the cluster, which only the built-in first account may do.
     NotFirstAccount,
     OwnerAccountOnly,
 }
@@ -137,8 +142,9 @@ impl Decision<'_> {
         }
     }
 
-    /// Whether the decision came from a Deny that applies regardless of the undecided condition
-    /// keys, and in every session of the identity.
+    /// Whether the decision came from a Deny that is certain to apply: it does not rest on a
+    /// condition key with an unknown value, nor on a key that differs between the identity's
+    /// sessions.
     pub fn is_certain_deny(&self) -> bool {
         const ROLE_SESSION_KEYS: [&str; 3] =
             ["aws:userid", "aws:principaltag/", "aws:federatedprovider"];

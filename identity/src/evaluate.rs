@@ -98,15 +98,16 @@ const BUCKET_POLICY_ACTIONS: [&str; 3] = [
     "s3:PutBucketPolicy",
     "s3:DeleteBucketPolicy",
 ];
-/// Actions that keys from `holdfast admin key create` may not perform, although their `s3:*`
-/// matches. The actions are newer than that kind of key.
+/// Actions that *legacy* keys, those from `holdfast admin key create`, may not perform although
+/// their `s3:*` matches. Holdfast did not have these actions when such keys were introduced, and an
+/// upgrade must not give the keys new rights.
 const DENIED_TO_LEGACY_KEYS: [&str; 3] = [
     "s3:PutBucketPolicy",
     "s3:PutBucketWebsite",
     "s3:DeleteBucketWebsite",
 ];
-/// A bucket policy can't allow this action, because `s3:*` includes the permission to write that
-/// policy.
+/// A bucket policy can't allow this action. Otherwise anyone with `s3:*`, which includes writing
+/// the bucket policy, could grant it to themselves.
 const DELETE_SNAPSHOT: &str = "holdfast:DeleteSnapshot";
 const IDENTITY_POLICY_ONLY_ACTIONS: [&str; 2] = [DELETE_SNAPSHOT, CHANGE_AUDIT_LOG];
 const KEY_LIMIT: &str = "the key's limit";
@@ -337,7 +338,8 @@ fn either<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<
     }
 }
 
-/// Whether a bucket policy can name the action. The `holdfast:` actions concern a bucket's history.
+/// Whether a bucket policy can name the action. The `holdfast:` actions are Holdfast's own
+/// additions to S3, such as those for a bucket's snapshots.
 pub(crate) fn is_bucket_action(action: &str) -> bool {
     belongs_to_service(action, "s3") || belongs_to_service(action, "holdfast")
 }

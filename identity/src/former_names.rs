@@ -1,10 +1,10 @@
-//! Revokes the grants in bucket policies and trust policies to a name that a user or role no longer
-//! has.
+//! Revokes the grants in bucket policies and trust policies to a user or role that was deleted or
+//! renamed.
 //!
-//! Otherwise the next owner of the name would inherit them. AWS replaces such a principal with its
-//! unique id. Here `user/ann` becomes `gone/ann`, which matches no caller. The replacement is no
-//! longer than the original, so the policy stays within its size limit, and every release can read
-//! it.
+//! Otherwise the next owner of the name would inherit the grants. AWS replaces such a principal
+//! with its unique id. Here `user/ann` becomes `gone/ann`, which matches no caller. The replacement
+//! is no longer than the original, so the policy stays within its size limit. It is also still a
+//! valid principal, so older releases can read the policy.
 
 use std::slice;
 

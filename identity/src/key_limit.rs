@@ -18,8 +18,9 @@ use crate::{AccessPolicy, PolicyKind};
 /// allow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyLimit {
-    /// The limit of a root key made by `holdfast admin key create`. The key can use S3 only, and
-    /// can't set a bucket policy or a website.
+    /// The limit of a *legacy* key: a root key made by `holdfast admin key create`, in the form
+    /// that earlier releases stored. The key can use S3 only, and can't set a bucket policy or a
+    /// website.
     Released(Arc<KeyPolicy>),
     /// Any identity policy.
     Policy(Arc<AccessPolicy>),

@@ -4,8 +4,9 @@
 //! [`Identity`] and a [`BucketAccess`], and calls [`evaluate`] once for each pair of action and
 //! resource. The [`Decision`] names the deciding statement or the missing permission.
 //!
-//! Evaluation fails closed: a Deny that can't be evaluated applies, and such an Allow does not.
-//! Authentication, storage and the list of actions that an operation needs are left to the callers.
+//! Evaluation fails closed: a Deny that can't be evaluated applies, and an Allow that can't be
+//! evaluated does not. Authentication, storage and the list of actions that an operation needs are
+//! left to the callers.
 
 mod account;
 mod acl;

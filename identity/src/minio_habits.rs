@@ -1,9 +1,10 @@
 //! Tables of MinIO-specific behaviour, and whether Holdfast translates, ignores or rejects each
 //! item.
 //!
-//! `holdfast server` uses the table of variables, the gateway the implied permissions, the policy
-//! checker the actions, and the importer the policy and lifecycle rules. A security setting is
-//! always translated or rejected, never ignored.
+//! `holdfast server` uses the table of environment variables. The gateway uses the permissions that
+//! MinIO implies, and the policy checker uses the actions that only MinIO has. The importer uses
+//! the rules for rewriting policies and lifecycle configurations. A security setting is always
+//! translated or rejected, never ignored.
 
 use self::Treatment::{Ignored, Protection, Refused, Translated};
 use crate::action_matches;
@@ -91,11 +92,12 @@ pub fn variable(name: &str, value: &str) -> (Treatment, &'static str) {
 /// still applies here.
 const IMPLIED_RIGHTS: [(&str, &[&str]); 6] = [
     ("s3:PutObjectTagging", UPLOADS),
-    // Only where the ACL is ignored.
+    // This applies only where the upload's ACL is ignored.
     ("s3:PutObjectAcl", UPLOADS),
     ("s3:GetObjectTagging", &["CopyObject"]),
     ("s3:GetObjectVersionTagging", &["CopyObject"]),
-    // The list then contains the buckets that the caller may list or locate.
+    // Without the permission, the response lists only the buckets that the caller may list or get
+    // the location of.
     ("s3:ListAllMyBuckets", &["ListBuckets"]),
     // AWS requires this for revealing that an object does not exist.
     (
@@ -153,14 +155,18 @@ pub(crate) const DECIDED_BY: [(&str, &str); 7] = [
     ("s3:GetBucketPolicy", "s3:GetBucketAcl"),
     ("s3:PutBucketPolicy", "s3:PutBucketAcl"),
 ];
+/// Pairs of actions. In MinIO, an Allow of the first also allows the second.
 pub(crate) const ALSO_ALLOWED: [(&str, &str); 1] = [("s3:ListBucket", "s3:ListBucketVersions")];
+/// Pairs of actions. A Deny of the first must also deny the second here, to have the same effect as
+/// in MinIO.
 pub(crate) const ALSO_DENIED: [(&str, &str); 3] = [
     ALSO_ALLOWED[0],
     // In MinIO only a bucket policy can make objects public. Here these settings let ACLs do that.
     ("s3:PutBucketPolicy", "s3:PutBucketOwnershipControls"),
     ("s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock"),
 ];
-/// The calls that issue a temporary key without an Allow. MinIO has only the first.
+/// The calls with which a user gets a temporary key for itself, which need no Allow. MinIO has only
+/// the first.
 pub(crate) const OWN_SESSION_ACTIONS: [&str; 2] = ["sts:AssumeRole", "sts:GetSessionToken"];
 
 /// Completes the lifecycle rules that MinIO accepts and AWS does not.
@@ -168,7 +174,9 @@ pub fn translate_lifecycle(document: &str) -> String {
     with_filters(&with_noncurrent_days(document))
 }
 
-/// At MinIO an empty filter is the same as none, and a rule without one applies to all objects.
+/// Removes empty filters, and then gives `<Filter/>` to each rule that has neither a filter nor a
+/// prefix. In MinIO an empty filter is the same as none, and a rule without one applies to all
+/// objects.
 fn with_filters(document: &str) -> String {
     let empty = [
         "<And></And>",
@@ -188,7 +196,8 @@ fn with_filters(document: &str) -> String {
     document.split_inclusive("</Rule>").map(complete).collect()
 }
 
-/// MinIO accepts "keep the N newest noncurrent versions" without a number of days. Here the others expire after one.
+/// MinIO accepts "keep the N newest noncurrent versions" without a number of days, and AWS does
+/// not. This adds one day, after which the older versions expire.
 fn with_noncurrent_days(document: &str) -> String {
     const START: &str = "<NoncurrentVersionExpiration>";
     let document = document.replace("MaxNoncurrentVersions>", "NewerNoncurrentVersions>");

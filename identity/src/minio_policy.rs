@@ -189,7 +189,7 @@ fn rewrite(
     coverage: Coverage,
 ) -> Result<(Vec<Statement>, Patterns), TranslationError> {
     let text = policy["Statement"].to_string();
-    // MinIO's user id is the user's name.
+    // In MinIO, `aws:userid` is the user's name.
     let statements: Option<Vec<Statement>> =
         serde_json::from_str(&text.replace("${aws:userid}", "${aws:username}"))?;
     let (mut s3_statements, mut dropped) = (Vec::new(), Patterns::new());
@@ -207,9 +207,9 @@ fn rewrite(
 }
 
 /// Restricts a bucket policy to anonymous requests where necessary. MinIO applies a bucket policy
-/// only to unsigned requests, and Holdfast to all. That is harmless if a signature makes no
-/// difference, because the caller could omit it. Such a policy is left in the form that
-/// `mc anonymous` recognizes.
+/// only to unsigned requests, and Holdfast applies it to all. That is harmless if the policy treats
+/// signed and unsigned requests alike, because a caller could get the same access by not signing.
+/// Such a policy is left in the form that `mc anonymous` recognizes.
 fn limit_to_anonymous_rights(statements: &mut Vec<Statement>) -> Result<(), TranslationError> {
     for statement in &*statements {
         let (condition, is_allow) = (
@@ -260,8 +260,8 @@ impl Statement {
             && !json!(self).to_string().contains("${")
     }
 
-    /// Returns the part of the statement that denies temporary keys. They need no Allow, so
-    /// dropping the Deny would grant a permission.
+    /// If the statement denies getting temporary keys, returns that part as a statement of its own.
+    /// Getting a temporary key needs no Allow, so dropping the Deny would grant a permission.
     fn session_deny(&self) -> Option<Self> {
         let mut actions = self.action.iter().flatten();
         let denies = self.effect == Effect::Deny
@@ -360,7 +360,8 @@ fn has(patterns: &Patterns, action: &str) -> bool {
 fn with_buckets(mut listed: Patterns, effect: Effect) -> Patterns {
     let bucket_of = |pattern: &String| {
         let bucket = pattern.trim_end_matches('*').strip_suffix('/')?;
-        // A wildcard also matches slashes: `*-logs` would add the object `films/old-logs` to `*-logs/*`.
+        // A wildcard also matches slashes. For `*-logs/*`, adding `*-logs` would also match the
+        // object `films/old-logs`. So a bucket name with such a wildcard is added only to a Deny.
         let fixed = if pattern.ends_with('*') {
             bucket.trim_end_matches('*')
         } else {

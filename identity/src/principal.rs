@@ -109,14 +109,15 @@ impl Identity {
         self.is_root() && self.key_limit.is_none()
     }
 
-    /// Whether the key has full permissions in the first account.
+    /// Whether the key has full permissions in the first account, the built-in account that
+    /// administers the cluster.
     pub const fn is_cluster_root(&self) -> bool {
         self.is_unlimited_root() && self.account.id.is_first()
     }
 
-    /// Returns the limit of a key made by `holdfast admin key create`. Such a key must not widen
-    /// access to a bucket, so callers must deny it new grants, ownership changes and a weaker
-    /// public access block.
+    /// Returns the limit of a *legacy* key, which is one made by `holdfast admin key create`. Such
+    /// a key must not widen access to a bucket, so callers must deny it new grants, ownership
+    /// changes and a weaker public access block.
     pub fn legacy_key_policy(&self) -> Option<&KeyPolicy> {
         match &self.key_limit {
             Some(KeyLimit::Released(policy)) => Some(policy),

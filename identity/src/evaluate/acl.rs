@@ -74,7 +74,7 @@ impl<'a> Target<'a> {
     }
 
     /// Finds a grant to the sender. A grant to the sender's account counts only if `named` is
-    /// `ByAccount`.
+    /// `ByAccount`, which the caller passes for a sender outside the owner's account.
     pub(super) fn allow(
         &self,
         right: Option<AclRight>,

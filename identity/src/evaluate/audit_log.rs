@@ -11,7 +11,9 @@ use crate::decision::Reason;
 pub const CHANGE_AUDIT_LOG: &str = "holdfast:ChangeAuditLog";
 
 impl<'a> Evaluation<'a> {
-    /// Applies the audit log's protection to `reason`, the result for the action itself.
+    /// Applies the audit log's protection to `reason`, which is the decision on the requested
+    /// action alone. A change to the log's bucket is allowed only if [`CHANGE_AUDIT_LOG`] is
+    /// allowed too.
     pub(super) fn guard_audit_log(&self, reason: Reason<'a>) -> Reason<'a> {
         if !self.bucket.is_some_and(|it| it.holds_audit_log)
             || !is_change(self.search.action)

@@ -1,9 +1,9 @@
 //! Searches a list of policies for the statement that allows or denies a request. `evaluate`
 //! combines the results.
 //!
-//! A statement's test has four results (see [`Truth`]). A Deny that can't be evaluated applies, and
-//! such an Allow does not. If a test needs the object's tags, the caller reads the object and
-//! evaluates again.
+//! Testing a statement has four possible results (see [`Truth`]). A Deny that can't be evaluated
+//! applies, but an Allow that can't be evaluated does not. If a test needs the object's tags, the
+//! caller reads the object and evaluates again.
 
 use crate::arn::IAM_PREFIX;
 use crate::conditions::Context;
@@ -27,7 +27,9 @@ pub(super) struct Search<'a> {
     pub(super) provider: Option<(AccountId, &'a str)>,
 }
 
-/// The condition keys as one statement sees them. Claims depend on the account whose policy has the statement.
+/// The condition keys as one statement sees them. A token's claims count only in policies of the
+/// account that registered the token's provider, so their values depend on whose policy has the
+/// statement.
 struct StatementValues<'s, 'a>(&'s Search<'a>, &'s Statement);
 
 impl Conditions for StatementValues<'_, '_> {

@@ -136,8 +136,8 @@ impl Condition {
         let holds_for = |values: &[Cow<'_, str>]| self.holds_for(values, &compare);
         match context.get(&self.key) {
             Lookup::Absent => holds_for(&[]),
-            // Policies treat the presence of this key as proof of a second factor, which no caller
-            // has.
+            // Policies take the presence of this key as proof of a second factor, and no caller
+            // here has one. So a test of its presence counts as unknown.
             Lookup::One(_)
                 if self.test.operator == Operator::Null
                     && self.key == "aws:multifactorauthpresent" =>
@@ -145,8 +145,8 @@ impl Condition {
                 Truth::Unknown
             }
             Lookup::One(value) => holds_for(&[value]),
-            // Unless the condition lists the context key that the server adds, it applies only to
-            // the keys that the client chose.
+            // The server adds the context key `aws:s3:arn` itself. Unless the condition lists that
+            // key, test only the keys that the client chose.
             Lookup::Many(mut names) if self.key == "kms:encryptioncontextkeys" => {
                 names.retain(|name| {
                     name != "aws:s3:arn" || self.patterns().any(|it| it.text() == name)
@@ -237,8 +237,9 @@ impl Condition {
             spellings::key_name(&tokens),
             arn.rsplit('/').next().unwrap_or(arn),
         );
-        // The client can freely choose the rest of the key id, so its spelling must not satisfy a
-        // required name.
+        // Holdfast selects a KMS key by its name alone, and the client can choose the rest of the
+        // id freely. So the id as written can trigger a restriction, but can't satisfy an Allow
+        // that requires a certain name.
         let counts_as_written = wanted.is_none() || effect.restricts(self.test.is_negated);
         Ok(operator.matches(&tokens, arn)
             || wanted.is_some_and(|it| operator.matches(it, name))
@@ -296,7 +297,7 @@ impl Condition {
         patterns.collect::<Option<_>>().filter(|_| is_required)
     }
 
-    /// Whether it requires a value that no anonymous request has.
+    /// Whether the condition requires a value that no anonymous request has.
     pub(super) fn excludes_anonymous(&self) -> bool {
         self.key != "aws:sourceip" && self.excludes_the_public()
     }

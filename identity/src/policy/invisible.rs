@@ -19,7 +19,9 @@ pub(super) fn in_statements(document: &str, statements: &[Json]) -> Vec<Option<S
     if !document.contains(is_invisible) {
         return Vec::new();
     }
-    // With two backslashes the escape is parsed as text, so the two trees differ only at those characters.
+    // Parse a copy in which each invisible character is replaced by the literal text of its escape
+    // (hence two backslashes). The strings of the two trees then differ only where such a character
+    // is.
     let Ok(marked) = Json::parse(&replace(document, "\\\\")) else {
         return Vec::new();
     };

@@ -42,8 +42,9 @@ pub(super) enum Unresolved {
 }
 
 impl Unresolved {
-    /// An absent variable matches nothing. Under a negation that would widen an Allow, so there
-    /// the result is unknown.
+    /// Returns the result of a comparison with this variable. An absent variable matches nothing.
+    /// Under a negation, "matches nothing" would make an Allow apply to everything, so there the
+    /// result is unknown.
     pub(super) const fn truth(self, is_negated: bool) -> Truth {
         match self {
             Self::Absent if !is_negated => Truth::No,

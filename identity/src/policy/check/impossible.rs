@@ -17,7 +17,7 @@ use crate::policy::{Effect, Pattern, Truth};
 /// The services whose condition keys are all listed.
 const LISTED_SERVICES: [&str; 6] = ["aws:", "holdfast:", "iam:", "kms:", "s3:", "sts:"];
 
-/// The keys that have no values on AWS beyond the listed ones.
+/// The condition keys whose list of possible values is complete for AWS too.
 const CLOSED_KEYS: [&str; 5] = [
     "s3:object-lock-legal-hold",
     "s3:object-lock-mode",
@@ -34,7 +34,8 @@ impl Checker<'_> {
     pub(super) fn impossible_element(&self) -> Option<&'static str> {
         let statement = self.statement;
         let (actions, resources) = (&statement.actions, &statement.resources);
-        // Nothing is known about the resources and keys of an action that Holdfast does not use.
+        // Holdfast knows nothing about the resources and condition keys of an action that it does
+        // not use, so it can't rule out a statement that has one.
         let has_other_actions =
             actions.is_negated || actions.patterns.iter().any(has_unused_action);
         let mut left = self.actions.clone();
@@ -74,7 +75,8 @@ impl Checker<'_> {
                 continue;
             }
             let key = Key::find(condition.written_key());
-            // AWS provides its global keys and the IAM keys for more actions than Holdfast does.
+            // Whether the key occurs only with its listed actions. That is not assumed for `aws:`
+            // and `iam:` keys, which AWS provides for more actions than Holdfast does.
             let is_bound = |it: &&Key| {
                 !it.actions.is_empty()
                     && !["aws:", "iam:"].iter().any(|all| it.name.starts_with(all))

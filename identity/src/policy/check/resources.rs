@@ -94,7 +94,8 @@ impl Checker<'_> {
     fn mistake_in_path(&self, path: &str) -> Option<&'static str> {
         let bucket = path.split(['/', '*', '$']).next().unwrap_or_default();
         let is_valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-?".contains(c);
-        // The first part of a destination can be the name of a link.
+        // For `holdfast:ReplicateTo`, the first part can be the name of a link (another S3 service)
+        // instead of a bucket.
         if !bucket.chars().all(is_valid) && self.actions != ["holdfast:ReplicateTo"] {
             Some("a bucket's name has only lower-case letters, digits, `.` and `-`")
         } else if path.is_empty() || path.starts_with('/') {
