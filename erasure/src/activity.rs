@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use crate::blobs::Blobs;
 
-/// Health probes and a few small requests stay below this rate, and one video stream is above it.
+/// A process is idle below this rate. Health probes and a few small requests stay below it, and one
+/// video stream is above it.
 const IDLE_BYTES_PER_SECOND: f64 = 500_000.0;
 /// Fixed cost that each request adds to its transferred bytes.
 const REQUEST_BYTES: u64 = 128 << 10;

@@ -36,7 +36,8 @@ use crate::put::slow_drives::SlowDrives;
 pub struct Config {
     /// Bytes of blocks that all requests together may hold. Half is for writes and half for reads,
     /// so that slow readers can't block writers, and a copy, which needs both, can't deadlock.
-    /// [`Blobs::documents`] gets an additional 50 %.
+    /// Request and response documents have a separate budget of another half of this size: see
+    /// [`Blobs::documents`].
     pub memory_budget_bytes: u64,
 }
 
@@ -196,8 +197,8 @@ impl Blobs {
     }
 
     /// Returns a clone for background copies between regions. Its puts may pause for many minutes.
-    /// Its reads wait several seconds before they fetch parity in place of a late block, because on
-    /// a saturated link hedging only delays all reads.
+    /// Its reads wait several seconds for a late block before they fetch parity to rebuild it. On a
+    /// saturated link, such extra requests would only delay all reads.
     #[must_use]
     pub fn for_region_copies(&self) -> Self {
         Self {

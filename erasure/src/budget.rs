@@ -1,9 +1,10 @@
 //! Limits the memory that requests hold at once, and thereby the process's RSS.
 //!
-//! A request waits only for the minimum that it needs to make progress: one stripe for an upload,
-//! and the read of one block for a download. Extra memory that makes it faster comes from the spare
-//! part of the budget. That memory is taken without waiting and returned when the client is slow. A
-//! request never waits for a share while it holds another share of the same budget.
+//! A request's part of the budget is a *share*. A request waits only for the minimum that it needs
+//! to make progress: one stripe for an upload, and the read of one block for a download. Extra
+//! memory that makes it faster is *spare* memory, which is available only while half of the budget
+//! stays free. It is taken without waiting and returned when the client is slow. A request never
+//! waits for a share while it holds another share of the same budget.
 //!
 //! Memory is divided fairly between *sharers*, which are clients or the store's background work.
 //! Free memory goes to the waiting sharer that holds least, and ties go to the earlier request. It
@@ -40,17 +41,19 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 /// only disconnected.
 const CONTINUED_WAIT: Duration = Duration::from_secs(600);
 
-/// A wait this long can't be explained by spare memory that is about to be returned.
+/// The budget counts as exhausted once a request has waited this long. A shorter wait may just be
+/// for spare memory that is about to be returned.
 const OVERDUE: Duration = Duration::from_secs(2);
 
 /// Maximum number of waiting requests. More would not be served within [`MAX_WAIT`] anyway.
 const MAX_WAITING: usize = 4096;
 
-/// One caller leaves this fraction of the budget to others.
+/// One authenticated caller, from however many addresses, must leave 1/8 of the budget to others.
 const RESERVED_PART: u64 = 8;
 
-/// Maximum use at which memory still counts as plentiful. It lets a few dozen streams save CPU time
-/// with long runs. More would only fill a large budget.
+/// Memory counts as plentiful only while at most this much is in use, however large the budget is.
+/// That is enough for a few dozen streams to save CPU time by reading more stripes at once. A
+/// higher limit would only raise the memory use.
 const MAX_PLENTY_BYTES: u64 = 128 << 20;
 
 /// The memory budget is used up and the queue for it is too long. Try again later.
@@ -67,12 +70,13 @@ pub struct Busy {
 pub struct Sharer(pub u128);
 
 impl Sharer {
-    /// The requests of `caller` from one address.
+    /// Returns the sharer for the requests of `caller` (an authenticated identity) from one network
+    /// address.
     pub fn of_client(caller: Caller, address: u128) -> Self {
         Self(u128::from(caller.0) << 64 | u128::from(Caller::named(address).0))
     }
 
-    /// `None` unless it comes from [`Self::of_client`].
+    /// Returns the caller, or `None` unless this sharer was created by [`Self::of_client`].
     fn caller(self) -> Option<u64> {
         Some((self.0 >> 64) as u64).filter(|it| *it != 0)
     }
@@ -106,7 +110,8 @@ struct Queue {
     waiting: usize,
     /// The sharers that hold memory or wait for it.
     sharers: HashMap<Sharer, Account>,
-    /// Requests that were granted a share and have not claimed it yet.
+    /// The numbers of the requests that were granted memory, but whose tasks have not yet woken up
+    /// to take their `Share`.
     unclaimed: HashSet<u64>,
     next_number: u64,
     /// The time at which the oldest waiter began to wait.

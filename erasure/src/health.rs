@@ -5,11 +5,12 @@
 //! requests try the drive again. If it fails again, the period doubles. A suspect drive is still
 //! used when there is no alternative.
 //!
-//! A read is late after a multiple of the *median* of recent reads on all drives. The median does
-//! not move while fewer than half of the drives are slow, whereas a mean or a high percentile would
-//! follow a single slow drive. It rises when all drives are slow, so hedged reads don't amplify an
-//! overload. Each far region has its own median, because by the local median every read over the
-//! link would be late.
+//! A late read is *hedged*: other fragments are requested as well. A read is late after a multiple
+//! of the *median* of recent reads on all drives. The median does not move while fewer than half of
+//! the drives are slow, whereas a mean or a high percentile would follow a single slow drive. It
+//! rises when all drives are slow, so hedged reads don't amplify an overload. Each far
+//! (high-latency) region has its own median, because by the local median every read from it would
+//! be late.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -145,7 +146,8 @@ impl Health {
         reads.entry(region.clone()).or_default().push(elapsed);
     }
 
-    /// [`Health::hedge_after`] for a far region. A new connection needs several round trips for its first read.
+    /// [`Health::hedge_after`] for a far region. The result is at least several round trips,
+    /// because a new connection needs that long for its first read.
     pub(crate) fn hedge_far_after(&self, region: &Region, round_trip: Duration) -> Duration {
         let reads = self.far_reads.lock().expect(NO_PANIC);
         let median = reads.get(region).and_then(Recent::median);
@@ -168,6 +170,8 @@ impl Health {
 const NO_PANIC: &str = "nothing that holds the lock can panic";
 
 impl DriveHealth {
+    /// Starts a period as a suspect, unless one is running: many requests may report the same
+    /// failure. After the period, a single late response makes the drive suspect again.
     fn make_suspect(&mut self) {
         let now = Instant::now();
         if self.suspect_until.is_some_and(|until| now < until) {

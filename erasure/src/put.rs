@@ -17,9 +17,10 @@
 //!
 //! **Acknowledgement.** The put succeeds when the durable fragments meet the write rule
 //! (`quorum.rs`) and the others have had a grace period, which depends on how long the quorum took.
-//! Slower commits finish in the background. The receipt lists each as a debt *with its drive*, so a
-//! repair that writes there finds the fragment already present. The placement contains only
-//! fragments that were durable when the receipt was created.
+//! Slower commits finish in the background. The put's result (the *receipt*) lists each of them as
+//! a debt, *with its drive*. If the commit does finish, the repair finds the fragment on that drive
+//! and need not rebuild it. The placement contains only fragments that were durable when the
+//! receipt was created.
 
 use std::fmt;
 use std::pin::pin;
@@ -63,8 +64,8 @@ const SLOW_STRIPE: Duration = Duration::from_secs(1);
 /// all their parity and delay every other request.
 pub(crate) const SLOW_STRIPES_AT_ONCE: usize = 16;
 
-/// Maximum wait for a turn among the slow stripes, which a hanging drive can hold up. The socket
-/// buffers the body meanwhile.
+/// Maximum wait for one of the `SLOW_STRIPES_AT_ONCE` permits, all of which a hanging drive could
+/// hold up. The put then continues without one. The socket buffers the body meanwhile.
 pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a fragment may accept no block before it is abandoned, if the write rule can be met

@@ -31,8 +31,8 @@ pub use self::copy::CopyError;
 /// Timeout for a drive to write one block or to commit.
 const WRITE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Clients count as active for this long after a read begins. A few requests per second therefore
-/// don't slow a repair.
+/// A throttled rebuild pauses only if a client's read began within this time. The time is short, so
+/// that a few requests per second don't slow a repair.
 const BUSY_WINDOW: Duration = Duration::from_millis(20);
 /// Maximum pause after a run, so that a run that waited for a slow drive does not cause a pause
 /// many times as long.

@@ -45,8 +45,9 @@ impl Generator {
     }
 }
 
-/// Computes the same rows as [`Generator::coefficients`], concatenated, in `O(k * k)`. At 17+3,
-/// inverting the matrix takes a fifth of the time that AVX2 needs to rebuild a block of 64 KiB.
+/// Computes the same rows as [`Generator::coefficients`], concatenated, in `O(k * k)` and without
+/// inverting a matrix. The inversion is worth avoiding: at 17+3 it would add a fifth to the time
+/// that AVX2 needs to rebuild a block of 64 KiB.
 ///
 /// The code evaluates a polynomial `P` of degree below `k`: block `i` of the stripe is `P(i)`, for
 /// data and parity alike. Any `k` blocks determine `P`, and Lagrange's formula gives its value at

@@ -175,8 +175,9 @@ impl RepairInputs {
 }
 
 /// Returns how many of `drives` can receive the fragments of a lost drive, in the worst case.
-/// Without a spare drive, only the replacement can. If all nodes or all zones hold equal shares of
-/// a blob, a fragment must stay in its node or zone.
+/// `width` is the number of fragments of a blob. If there are no more drives than that, only the
+/// replacement drive can. If all nodes or all zones hold equal shares of a blob, a rebuilt fragment
+/// must stay in its node or zone.
 pub fn repair_writers(drives: &[&Drive], width: u8) -> usize {
     let width = usize::from(width);
     if drives.len() <= width {

@@ -3,8 +3,8 @@
 //!
 //! The results are exact, because the real placement code determines where fragments can be and
 //! whether a put would find enough drives. Where placement chooses among equally good drives, the
-//! worst case is assumed: it chose the drives that fail. Of equivalent drives (same node and
-//! state), two represent all.
+//! worst case is assumed: it chose the drives that fail. Drives with the same node and state are
+//! equivalent, so only two of each such group are analysed.
 //!
 //! The results cover blobs placed on the drives in their current state, and blobs that were placed
 //! while all drives were healthy and have not been repaired since. Drives that are unreadable now
@@ -163,7 +163,8 @@ impl<'a> WhatIf<'a> {
             .collect();
         let new_blobs = self.worst(self.drives, &has_failed);
         let mut healthy: Vec<Drive> = self.drives.iter().map(as_if_well).collect();
-        // The size of a drive that was missing at the start is unknown, but it had space for its blobs.
+        // A drive that has been missing since the process started reports a size of 0. Give it the
+        // largest size, so that placement still puts old blobs on it.
         let largest = healthy
             .iter()
             .map(|it| it.capacity_bytes)

@@ -83,8 +83,8 @@ impl Client {
         open.filter(|it| it.location() == location)
     }
 
-    /// Starts runs for the announced gets. `ahead` is the read-ahead that the current get already
-    /// has.
+    /// Starts runs for the announced gets, in order, until the read-ahead limit is reached. `ahead`
+    /// is the read-ahead that the current get already has.
     pub(super) fn read_ahead(&self, ahead: PendingRuns) {
         let mut announced = self.announced.lock();
         let _beyond_the_last = announced

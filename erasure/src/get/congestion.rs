@@ -116,8 +116,9 @@ impl Route {
         self.0.lock().window.latency()
     }
 
-    /// Adjusts the window using the latest status requests to some nodes behind the route. Uses the
-    /// median, because a busy node or a lost packet delays only one of the requests.
+    /// Adjusts the window from the round trips of the status requests that each node gets every
+    /// second. `nodes` has the latest one for some nodes behind the route. Uses the median, because
+    /// a busy node or a lost packet delays only one of the requests.
     pub(crate) fn observe(&self, nodes: impl Iterator<Item = RoundTrip>) {
         if self.0.lock().observed_at.elapsed() < OBSERVE_EVERY {
             return;
@@ -204,8 +205,8 @@ impl Permit {
     }
 
     /// Waits until the call is late, which is after `usual` plus twice the transfer time of the
-    /// bytes in flight. The call then leaves the window, so that a hanging drive can't block the
-    /// route.
+    /// bytes in flight. The call then stops counting towards the window, so that a hanging drive
+    /// can't block the route.
     pub(crate) async fn late(&mut self, usual: Duration) {
         sleep_until(self.admitted_at + usual).await;
         let transfer_secs = self.route.0.lock().in_flight_bytes as f64 / self.rate;
@@ -237,7 +238,8 @@ impl Drop for Permit {
 /// Round-trip time from which a drive is far in a store with several regions. A link between
 /// regions may have low bandwidth even if its latency is low.
 const FAR_REGION: Duration = Duration::from_millis(3);
-/// Round-trip time from which a drive is always far. Below it, the fixed read-ahead achieves 400
-/// MB/s, and busy CPUs can explain the delay.
+/// Round-trip time from which a drive is far even in a store with one region. Below it, the fixed
+/// read-ahead achieves 400 MB/s without congestion control, and the delay may come from busy CPUs
+/// and not from distance.
 const FAR_ZONE: Duration = Duration::from_millis(10);
 const OBSERVE_EVERY: Duration = Duration::from_millis(100);

@@ -2,9 +2,11 @@
 //!
 //! A download reserves no memory. It reads ahead only with spare memory, one *run* (a group of
 //! consecutive stripes) at a time, and only while its client is not slow. Otherwise it reads one
-//! block (a *piece*) on demand, and holds a share of the budget only during that read. Between two
-//! blocks, the runs are parked where their own tasks can drop them, because a paused client does
-//! not poll the stream.
+//! block (a *piece*) on demand, and holds a share of the budget only during that read.
+//!
+//! A paused client does not poll the stream, so the stream itself cannot release the read-ahead.
+//! Between two blocks the runs are therefore *parked*: put in a shared queue, from which their own
+//! tasks drop them if the client turns out to be slow.
 //!
 //! A slow client therefore holds no share, and every download that waits for memory eventually gets
 //! it. With *far* (high-latency) drives, even a slow client may need read-ahead. It gets as much as
@@ -33,8 +35,9 @@ use crate::get::reading::Reading;
 /// blocks.
 const PIECE_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
 
-/// Total read-ahead of all clients whose speed is not known yet, regardless of the budget's size. A
-/// thousand slow clients that start together would otherwise waste gigabytes of reads.
+/// Total read-ahead of all clients that are on *trial*, meaning that their speed is not known yet.
+/// It does not depend on the budget's size. A thousand slow clients that start together would
+/// otherwise waste gigabytes of reads.
 const TRIAL_BYTES: u64 = 96 << 20;
 
 /// Memory limits for the runs and for the pieces that downloads are reading from drives at one
@@ -45,9 +48,10 @@ const PIECES_IN_FLIGHT_BYTES: u64 = 64 << 20;
 /// Limit per core for the pieces of long downloads. On a small machine the CPU is their bottleneck,
 /// and other requests queue behind all pieces in flight.
 const PIECES_BYTES_PER_CORE: u64 = 12 << 20;
-/// Limit per core for the pieces of slow clients. Four pieces keep a core busy and delay other
-/// requests by only milliseconds. A client that this limit starves consumes its blocks immediately,
-/// and so stops counting as slow.
+/// Limit per core for the pieces of slow clients. It allows four pieces, which keep a core busy and
+/// delay other requests by only milliseconds. If the limit delays a client too much, that client
+/// takes each block as soon as it arrives. It then stops counting as slow, and the limit no longer
+/// applies to it.
 const SLOW_PIECES_BYTES_PER_CORE: u64 = 3 << 20;
 
 /// How long a run from far drives is kept for a slow client. Media players read in bursts, and
@@ -63,8 +67,8 @@ pub(crate) struct DownloadLimits {
     /// A separate limit for downloads that have just begun, so that a short download does not queue
     /// behind a thousand long ones.
     pub(super) new_pieces_in_flight: Budget,
-    /// A separate limit for slow clients. Their sockets have data for a while, so no other client
-    /// should wait behind them.
+    /// A separate limit for slow clients. Their sockets still hold unsent data, so their reads are
+    /// not urgent, and no other client should wait behind them.
     pub(super) slow_pieces_in_flight: Budget,
     /// Limits how many pieces of slow clients use the CPU at once. A read that waits for a seek
     /// gives up its turn.

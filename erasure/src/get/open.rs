@@ -248,7 +248,9 @@ impl OpenGet {
             return None;
         }
         let stripes = stripes_with(&(from..self.rest.end), layout);
-        // A short first run sends the first byte sooner. For a short local read it would only double the calls.
+        // Make the first run a single stripe, so that the first byte is sent sooner. Don't do that
+        // if the drives are local and the whole range fits into one run: it would only double the
+        // number of drive reads.
         let is_short = !self.reading.shared.store.is_remote()
             && stripes.end - stripes.start <= read_ahead.run_stripes;
         let is_awaited = from == self.start && ahead.runs == 0 && !self.reading.is_region_copy;
@@ -296,7 +298,7 @@ async fn reserve(
     let stripes = stripes_with(range, layout);
     let generous = ReadAhead::generous(layout);
     let wanted_bytes = generous.memory_needed(layout, len, &stripes);
-    // Long runs could saturate a slow link for seconds.
+    // Never reserve long runs for far drives, because they could saturate a slow link for seconds.
     let read_ahead = match reading.far.is_none() && blobs.shared.reads.has_plenty_for(wanted_bytes)
     {
         true => generous,

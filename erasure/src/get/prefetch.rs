@@ -1,10 +1,10 @@
 //! Asks drives to load a read's next blocks into their page cache, in windows of 1 to 4 MiB per
 //! fragment.
 //!
-//! A hard disk seek costs as much as reading 1.4 MB. Without windows, a slow client would cause one
-//! seek per block. A *run* (a group of stripes that are read together) waits until its window is
-//! loaded, and holds no drive thread meanwhile. Reads of cached blocks therefore never queue behind
-//! seeks.
+//! A *window* is a range of stripes that is loaded with one request to each drive. A hard disk seek
+//! costs as much as reading 1.4 MB, and without windows a slow client would cause one seek per
+//! block. A *run* (a group of stripes that are read together) waits until its window is loaded, and
+//! holds no drive thread meanwhile. Reads of cached blocks therefore never queue behind seeks.
 //!
 //! A window is only a hint. Errors are left for the runs to handle, and a run does not wait for a
 //! late drive. Windows never extend beyond the requested range. They are skipped while the drives
@@ -63,6 +63,7 @@ pub(crate) struct Prefetcher {
     limit_bytes: u64,
     reads: AtomicU64,
     drives: Mutex<HashMap<DriveId, Arc<DriveQueue>>>,
+    /// Counts the windows whose drives all had a score of 0, for `SAMPLE_EVERY`.
     omitted: AtomicU32,
 }
 
@@ -192,7 +193,8 @@ impl Windows {
             .min(prefetcher.limit_bytes / fragments)
             .max(MIN_BYTES);
         let usual = bytes.div_ceil(block_len);
-        // A short remainder is not worth a seek of its own. A part of 8 MiB at 4+2 takes one window.
+        // Add a short remainder to this window, because it is not worth a seek of its own. The
+        // first window may be doubled, so that an 8 MiB part at 4+2 takes only one.
         let longest = match self.lead {
             0 => 2 * usual,
             _ => usual + usual / 2,
@@ -266,7 +268,8 @@ fn fragments_to_read(reading: &Reading) -> FragmentSet {
         others.intersection(reading.near),
         others.difference(reading.near),
     );
-    // Overloaded disks are sometimes all suspect, and that is when they need prefetching most.
+    // Fall back on suspect drives (those that were recently late or failed). Under overload all
+    // disks may be suspect, and that is when they need prefetching most.
     let suspect = (0..placement.drives.len())
         .filter(|it| reading.drive(*it).is_some() && !healthy.contains(*it));
     let all = (direct.iter().chain(near.iter())).chain(rest.iter().chain(suspect));

@@ -14,8 +14,8 @@ use crate::get::run::sources;
 /// Number of concurrent runs, including the one that is being sent.
 const RUNS_AHEAD: usize = 3;
 
-/// Data bytes of a run, unless a single stripe is larger. A drive call costs as much as reading 100
-/// KiB.
+/// Data bytes of a run, unless a single stripe is larger. Shorter runs would be inefficient,
+/// because the fixed cost of a drive call equals that of reading 100 KiB.
 const RUN_DATA_BYTES: u64 = 512 << 10;
 
 /// Data bytes of a run while memory is plentiful. A call takes 0.03 ms of CPU time on a local
@@ -28,11 +28,12 @@ const RUN_STRIPES_MAX: u64 = 128;
 
 /// Initial read-ahead from far drives, until the reader proves to need more.
 pub(super) const INITIAL_FAR_BYTES: u64 = 4 << 20;
-/// Initial read-ahead on a fast link while few downloads are starting. New connections take six
-/// round trips, so they must open early.
+/// Initial read-ahead from far drives on a fast link, while few downloads are starting. A large
+/// read-ahead opens its connections early, which matters because a new connection takes six round
+/// trips for its first call.
 const GENEROUS_FAR_BYTES: u64 = 16 << 20;
-/// Initial read-ahead of internal reads from far drives. It fetches a part of the usual size in one
-/// round of calls.
+/// Initial read-ahead of internal reads from far drives. It fetches a multipart upload's part of
+/// the usual size in one round of calls.
 pub(super) const INITIAL_OWN_FAR_BYTES: u64 = 8 << 20;
 /// Maximum read-ahead, enough for 10 Gbit/s at a round trip of 200 ms.
 const MAX_FAR_BYTES: u64 = 256 << 20;
@@ -44,9 +45,9 @@ const MAX_FAR_RUNS: usize = 512;
 /// slow start. Longer calls would outlast the route's horizon (see `congestion/window.rs`), because at
 /// 0.01 % packet loss a TCP connection carries about 200 KB per round trip.
 const MAX_FAR_CALL_BYTES: u64 = 1 << 20;
-/// Number of runs among which a route's bytes in flight are divided. Calls then grow along with
-/// TCP's windows. A long call on a new connection would take six round trips, and the reader would
-/// wait for it.
+/// A far run is at most this fraction of the bytes in flight on its route. Calls therefore start
+/// short, and get longer as the route carries more and TCP's windows grow. A long call on a new
+/// connection would take six round trips, and the reader would wait for it.
 const FAR_RUNS_AT_ONCE: u64 = 32;
 /// A reader that needs less read-ahead than this is served fast enough by reading one block at a
 /// time.
@@ -113,10 +114,13 @@ impl ReadAhead {
             return None;
         }
         let bytes = wanted_bytes.min(WINDOWS_AHEAD * window_bytes);
-        // Region copies need throughput and not an early first byte, so their calls are longer.
-        // That matters when busy CPUs have shrunk the window, because single-block calls would add
-        // to the CPU load. Copies begin in bursts, and their calls count as requested only after a
-        // lookup in the spool, so the window size serves as a lower bound on their load.
+        // Copies between regions need throughput and not an early first byte, so they use longer
+        // calls. That matters when busy CPUs have shrunk the window, because single-block calls
+        // would add to the CPU load.
+        //
+        // For a copy, the route's load is taken to be at least one window. Copies begin in bursts,
+        // and each first looks up its blocks in the spool (the region's block cache). Until then
+        // its calls are not in `requested_bytes`, which would be too low.
         let (load_bytes, runs_per_window) = match reading.is_region_copy {
             true => (
                 flow.route.requested_bytes().max(flow.route.window_bytes()),

@@ -112,7 +112,8 @@ impl Drop for Reader {
 
 /// Longer reads are ignored, so that a client can't keep deleted bytes on the drives for ever.
 const LONGEST_READ: Duration = Duration::from_secs(24 * 3600);
-/// Bounds a gateway's report to about 80 KB.
+/// Maximum number of versions in [`OpenReads`]. A gateway reports them to the garbage collector,
+/// and this bounds the report to about 80 KB.
 const MAX_LISTED: usize = 2000;
 
 #[cfg(test)]

@@ -49,8 +49,8 @@ pub(crate) struct FarFragments {
 impl FarFragments {
     /// Finds the far fragments of a blob. Fragments on offline nodes count as far if any others do.
     ///
-    /// A node that is much slower than enough other nodes does not make the blob far. Its calls
-    /// must time out as late, so that the other nodes are read instead.
+    /// A node that is much farther away than `k` other usable nodes is ignored here. Its calls must
+    /// soon count as late, so that the nearer nodes are read instead.
     fn of(shared: &Shared, location: &BlobLocation, excluded: &[usize]) -> Option<Self> {
         let (mut fragments, mut distances) = (FragmentSet::default(), Vec::new());
         for (index, drive) in location.placement.drives.iter().enumerate() {
@@ -170,7 +170,8 @@ impl Reading {
         };
         match self.is_region_copy {
             true => usual.max(HEDGE_REGION_COPY),
-            // Such a read uses long runs and is not served from the page cache.
+            // A one-time read, such as a rebuild, takes longer: it reads many stripes at once and
+            // is not served from the page cache.
             false if self.is_once => usual.max(HEDGE_MAX),
             false => usual,
         }

@@ -232,7 +232,8 @@ impl Run {
         let header = reading.location.header(fragment);
         let first = self.first + stripes.start as u64;
         let count = stripes.len() as u64;
-        // A call to an offline node would only block the window.
+        // A call to a far drive waits for space in the congestion window. Skip that for an offline
+        // node, whose call would only keep the space from other calls.
         let far = reading.far_of(fragment);
         let admit = far
             .filter(|_| store.round_trip_to(drive).is_some())
@@ -415,7 +416,8 @@ impl Run {
         }
     }
 
-    /// Updates the cells of a call, except those that already have their block.
+    /// Sets the state of each block that a call requested, except for blocks that are already
+    /// received.
     fn set(&mut self, call: &Call, mut to: impl FnMut(usize) -> BlockState) {
         for row in call.stripes.clone() {
             let new = to(row);

@@ -146,8 +146,9 @@ impl Drop for RunTask {
     }
 }
 
-/// Waits for the memory of a piece. Returns the CPU turn of a slow client, and the shares that are
-/// held until the read ends.
+/// Waits for the memory of a piece. Returns two things. The first is a slow client's share of
+/// `slow_turns`, which limits CPU use and is released early if the read waits for a disk. The
+/// second is the shares that are held until the read ends.
 async fn await_memory(
     reading: &Reading,
     range: &Range<u64>,

@@ -1,9 +1,10 @@
 //! Measures how fast a client consumes a download, which determines its read-ahead.
 //!
 //! Only the time between returning a block and the request for the next one counts, so slow drives
-//! don't make a client look slow. That time fills a leaky bucket, and consumed bytes drain it at
-//! [`FAST_BYTES_PER_SEC`]. A client is slow from when the bucket is full until it is empty again. A
-//! client therefore consumes at least 2 MiB between two losses of its read-ahead.
+//! don't make a client look slow. That time fills a leaky bucket (the *lag*), and consumed bytes
+//! drain it at [`FAST_BYTES_PER_SEC`]. A client is slow from when the bucket is full until it is
+//! empty again. A slow client loses its read-ahead, and emptying the bucket takes 2 MiB, so that
+//! happens at most once per 2 MiB.
 
 use std::time::Duration;
 

@@ -1,10 +1,11 @@
 //! Reads a *run* (consecutive stripes) of another region's blob through this region's block cache,
 //! the [spool](holdfast_types::spool).
 //!
-//! A cached block is served from the spool. Otherwise the run claims the block and reads it from
-//! its drives, or waits for the reader that has already claimed it. A run fetches its claimed
-//! blocks even while it waits for others, so two readers can't deadlock. If the spool does not
-//! respond, the blocks are read from their drives.
+//! A cached block is served from the spool. For a missing block, the first reader gets a *claim*:
+//! it reads the block from the other region's drives and uploads it to the spool. The block is
+//! *pending* for other readers, which wait for it. A run fetches its claimed blocks even while it
+//! waits for others, so two readers can't deadlock. If the spool does not respond, the blocks are
+//! read from their drives.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +32,8 @@ use crate::get::run::{Begun, Run};
 /// connection per run.
 const POLL: Duration = Duration::from_millis(500);
 
-/// How long a run waits for claimants that renew their claims but deliver nothing.
+/// How long a run waits for another reader that keeps renewing its claim but delivers nothing. The
+/// run then reads the blocks itself.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state that the gets of one reader share.
@@ -60,8 +62,8 @@ impl Blobs {
         }
     }
 
-    /// Returns `bytes` minus the bytes that this reader got from the spool. Each hit is subtracted
-    /// only once across calls.
+    /// Returns how many of the `bytes` that this reader has read came from the other region and not
+    /// from the spool. Each byte from the spool is subtracted only once across calls.
     pub fn without_spool_hits(&self, bytes: u64) -> u64 {
         let Some(reader) = &self.spool_reader else {
             return bytes;
@@ -148,7 +150,8 @@ impl SpooledRun {
         let all = Vec::from_iter(0..parts.len());
         let chunks = all.chunk_by(|a, b| extent(&parts[*a]).chunk() == extent(&parts[*b]).chunk());
         let first = join_all(chunks.map(|it| self.look_up(parts, it.to_vec(), Wait::No))).await;
-        // Calls to far drives must be queued in byte order.
+        // Wait until the reader's previous run has queued its read requests. Requests to another
+        // region are sent in the order of queueing, so earlier bytes must be queued first.
         if let Some(mut earlier) = self.earlier.clone() {
             let _late_or_ended = timeout(POLL, earlier.wait_for(|is_queued| *is_queued))
                 .await

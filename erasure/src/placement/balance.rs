@@ -9,8 +9,9 @@
 //! Only drives that differ from their share by 10 % or more are corrected. Other drives give or
 //! take fragments only as those corrections need. New writes even out the rest, because they prefer
 //! drives with free space. Adding a node to a large cluster therefore moves only that node's share.
-//! No drive is filled beyond its share, so rebalancing terminates. Unevenly spread blobs are left
-//! to the `spread` task, and are counted on the drives where it will put them.
+//! No drive is filled beyond its share, so rebalancing terminates. A blob that is in fewer zones or
+//! nodes than it could be is *misplaced*. It is left to the `spread` task (`spread.rs`), and is
+//! counted on the drives where that task will put it.
 //!
 //! The time to decide on a blob grows with its number of fragments, not with the number of drives.
 //! Each drive class is balanced separately, so no fragment moves to another class.

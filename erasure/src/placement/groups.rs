@@ -20,7 +20,8 @@ use super::weight;
 /// Pools up to this size use no groups. They have few drive sets anyway, and would have too few
 /// groups to fill evenly.
 const MAX_DRIVES_WITHOUT_GROUPS: usize = 16;
-/// At 4+2 a drive is in about a hundred groups or more, which gives it its share of writes within about a tenth.
+/// Minimum number of groups per drive. At 4+2 each drive is then in about a hundred groups or more,
+/// which keeps its part of the writes within about 10 % of the fair share.
 const GROUPS_PER_DRIVE: usize = 16;
 
 /// A ranking of all drives.

@@ -51,7 +51,8 @@ impl DriveIndexCache {
 pub(crate) struct DriveIndex {
     drives: Arc<Vec<Drive>>,
     pool: Pool,
-    /// Number of drives in any state, so that an outage does not change the number of groups.
+    /// Number of the pool's drives in any state. The number of placement groups follows from it,
+    /// and must not change when drives go offline.
     pool_drives: usize,
     zones: usize,
     nodes: Vec<Node>,
@@ -124,7 +125,8 @@ impl DriveIndex {
                 group.choose(drives, among)
             })?,
         };
-        // Reads go to the data fragments, so each drive of a group should get its share of them.
+        // Shuffle, so that the same drives of a group do not always get the data fragments. Reads
+        // use only those fragments, and should be spread over all the drives.
         let placed = plan.chosen.iter().flatten().count();
         plan.chosen[..placed].shuffle(&mut *rng());
         Ok(plan)

@@ -77,8 +77,8 @@ impl Spread {
         })
     }
 
-    /// Like `sites_of_class`, but assumes that every drive that is not draining is healthy and has free
-    /// space. This reveals the moves that are waiting for drives to become available.
+    /// Like [`Spread::over`], but assumes that every drive that is not draining is healthy and has
+    /// free space. This reveals the moves that are waiting for drives to become available.
     pub fn if_all_were_well(drives: &[Drive]) -> Option<Self> {
         let drives: Vec<Drive> = drives
             .iter()
@@ -147,9 +147,10 @@ impl Sites {
         while let Some(next_move) = distribution.next_move(0, &mut rng) {
             moves.push(next_move);
         }
-        // In a zone with few nodes, one node may have to take more fragments than any node has now.
-        // That is worthwhile only if the blob then survives the loss of any zone, and still of any
-        // node.
+        // Evening out the zones further may need a move into a zone with few nodes, so that one
+        // node there gets more fragments than any node has now. Allow up to `m` (`spares`) on a
+        // node, which still survives that node's loss. Keep these moves only if the blob then
+        // survives the loss of any zone.
         let spares = usize::from(layout.width() - layout.k());
         let safe_moves = moves.len();
         while let Some(next_move) = distribution.next_move(spares, &mut rng) {

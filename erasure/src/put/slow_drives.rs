@@ -132,7 +132,8 @@ impl State {
             return;
         }
         if record.is_slow() {
-            // This trial delayed no client, so the next one is due immediately.
+            // A timely commit on a slow drive was a successful trial. It delayed no client, so the
+            // next trial is due immediately.
             self.last_trial = None;
         }
         record.score -= 1;
@@ -175,7 +176,8 @@ impl Record {
 
 /// A commit is late if it exceeds both this multiple of the median and the median plus `LATE_MIN`.
 const LATE_FACTOR: u32 = 4;
-/// Minimum delay of a late commit. It exceeds a few seeks and the latency between zones.
+/// Minimum delay of a late commit. It exceeds the time of a few seeks and the latency between
+/// zones, so neither makes a drive look slow.
 const LATE_MIN: Duration = Duration::from_millis(100);
 /// The score at which a drive is slow. One or two late commits can be chance.
 const SLOW_SCORE: u32 = 3;

@@ -39,7 +39,7 @@ impl Blobs {
     /// The [`PutError`] of the first region that failed.
     ///
     /// # Panics
-    /// Never, because there is a spec for each channel.
+    /// Never. The only indexing is into `specs`, and an empty list returns before it.
     pub async fn put_together<S, E>(
         &self,
         specs: Vec<PutSpec>,

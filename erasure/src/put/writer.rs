@@ -37,7 +37,8 @@ pub(crate) enum Attempt {
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
     Block(Bytes),
-    /// Writes nothing, but occupies a block's slot in the queue.
+    /// Writes nothing, but occupies a block's slot in the queue. The put sends markers to learn
+    /// when the blocks before them are written.
     Marker,
     Commit,
 }

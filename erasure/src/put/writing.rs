@@ -32,9 +32,10 @@ mod outcome;
 mod peers;
 mod replace;
 
-/// Number of initial stripes kept for replay on a replacement drive. They are in memory anyway. By
-/// the time the next block is in a fragment's queue, the drive has created the fragment's file.
-/// Drives write in batches, so a failed write may be noticed too late for a replay.
+/// Number of initial stripes that are kept, so that they can be replayed on a spare drive. Keeping
+/// them costs nothing, because they are in memory anyway. Two are enough to survive a failure to
+/// create the fragment: the third block enters a fragment's queue only after the drive has created
+/// the file. Drives write in batches, so a failed write may still be noticed too late for a replay.
 const REPLAY_STRIPES: usize = 2;
 
 /// A put waits for a slow drive while its total busy time is within this multiple of the median
@@ -42,16 +43,17 @@ const REPLAY_STRIPES: usize = 2;
 /// it writes.
 const SLOW_FACTOR: u32 = 4;
 
-/// How long to wait for essential commits if other drives could take their fragments. The rest of
-/// [`WRITE_DEADLINE`] is left for rebuilding them.
+/// How long to wait for commits that the write rule still needs, if other drives could take their
+/// fragments. The rest of [`WRITE_DEADLINE`] is left for rebuilding the fragments there.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(WRITE_DEADLINE.as_secs() / 2);
 
 /// The grace period for slow commits is this multiple of the time that the quorum took, within the
 /// bounds below.
 const GRACE_FACTOR: u32 = 4;
-/// A healthy drive can pause this long to flush.
+/// The shortest grace period. A healthy drive can pause this long to flush.
 const GRACE_MIN: Duration = Duration::from_secs(1);
-/// A client should not wait longer than this for fragments beyond the quorum.
+/// The longest grace period. A client should not wait longer than this for fragments beyond the
+/// quorum.
 const GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// The state of one fragment of the put.
@@ -169,8 +171,8 @@ impl<'a> Writing<'a> {
             stripes.push(blocks);
             self.replace_lost(stripes);
         }
-        // A drive packs such a short fragment into a segment, so a failure may not show until the
-        // commit.
+        // Keep all stripes of a short blob for replay. A drive holds so short a fragment in memory
+        // and writes it only at the commit, so a failure may not show until then.
         let fits_in_memory = self.spec.layout.stripes(self.spec.len) <= STRIPES_IN_MEMORY;
         self.replay = sent.filter(|stripes| fits_in_memory || stripes.len() <= REPLAY_STRIPES);
         self.check_open()

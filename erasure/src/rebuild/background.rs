@@ -14,8 +14,8 @@ use crate::get::{memory_of_run, run_stripes, stripes_of};
 /// Maximum data bytes of a run on local drives. Long runs help because each drive call wakes
 /// threads. Doubling this value saved nothing more.
 const LOCAL_RUN_DATA_BYTES: u64 = 8 << 20;
-/// Maximum data bytes of a run over a network, where a longer read could be mistaken for a late
-/// one.
+/// Maximum data bytes of a run over a network. A longer read could take so long that it counts as
+/// late, and other fragments would be read in its place.
 const REMOTE_RUN_DATA_BYTES: u64 = 4 << 20;
 
 /// Maximum bytes of a run when a single fragment is copied or verified. Each run costs a hard disk

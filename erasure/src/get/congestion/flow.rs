@@ -101,12 +101,14 @@ impl Flow {
     }
 }
 
-/// Read-ahead, in average call durations. The margin covers slower calls.
+/// A reader should read ahead what it consumes during this many average calls. More than one is
+/// needed because some calls are slower than the average.
 const CALLS_AHEAD: u32 = 3;
-/// Lets an insufficient read-ahead grow up to sixteenfold with each round of calls. On new
-/// connections, a round takes six round trips.
+/// Caps the share of time that a reader is assumed to have waited. A read-ahead that is too small
+/// can thus grow up to sixteenfold with each round of calls. It must grow that fast because, on new
+/// connections, one round takes six round trips.
 const MAX_WAITING_SHARE: f64 = 15.0 / 16.0;
-/// Even a slow client's buffers absorb this much at once, so these bytes say nothing about its
-/// speed.
+/// The first bytes consumed, up to this many, are not scaled up in `demand_bytes`. Even a slow
+/// client's socket buffers absorb this much at once, so they say nothing about its speed.
 const BUFFERED_BYTES: f64 = (2 << 20) as f64;
 const CHECK_NODE_EVERY: Duration = Duration::from_millis(500);

@@ -2,17 +2,18 @@
 //! one far region. The window limits the bytes in flight to the measured rate times a duration
 //! called the *horizon*.
 //!
-//! The rate is the highest recent delivery rate, sampled as in BBR. On a saturated link, a call
-//! takes one horizon. The horizon should therefore be only slightly longer than a call takes on an
-//! idle link.
+//! The rate is the highest recent delivery rate, sampled as in BBR. A saturated link needs one
+//! horizon to drain a full window, so each call then takes that long. The horizon should therefore
+//! be only slightly longer than a call takes on an idle link.
 //!
 //! A call's duration does not reveal queueing, because it includes handshakes, TCP slow start,
 //! packet loss and disk time. The status requests that each node gets every second include none of
 //! these. The horizon therefore grows until status requests show a queueing delay. It is then cut
 //! by that delay, which drains the queue.
 //!
-//! Busy CPUs delay status requests too. On a fast link, their delay therefore counts only up to the
-//! delay of the fastest recent call.
+//! Busy CPUs delay status requests too, which would be mistaken for a queue on the link. A real
+//! queue delays every call. So on a fast link, the queueing delay is taken to be at most the delay
+//! of the fastest recent call.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub(super) struct Window {
     /// The average duration of calls, over about a third of the bytes in flight.
     latency: Duration,
     horizon: Duration,
-    /// Whether a call has waited since the last status request.
+    /// Whether a call has had to wait for the window since the last status request.
     was_full: bool,
     /// Status requests sent before this time don't reflect the current horizon.
     settled_at: Instant,
@@ -86,7 +87,8 @@ impl Window {
         let weight = (3.0 * sample.bytes as f64 / in_flight_bytes).min(0.25);
         self.latency = self.latency.mul_f64(1.0 - weight) + took.mul_f64(weight);
         self.was_full |= sample.waited;
-        // A low rate says nothing about a link that had little to carry.
+        // Age out the old rate samples only while the link is busy. A low rate says nothing about a
+        // link that had little to carry.
         let was_busy = sample.waited || took > self.horizon;
         if was_busy && self.period_began.elapsed() >= RATE_PERIOD {
             (self.rates, self.period_began) = ([0.0, self.rates[0]], Instant::now());
@@ -114,7 +116,7 @@ impl Window {
         let was_full = std::mem::take(&mut self.was_full);
         self.foreign_queueing = status.queueing.min(self.foreign_queueing);
         let tolerated = MIN_TOLERATED.max(status.shortest / 2);
-        // A call is at least one block.
+        // A call transfers at least one block, so a status request may always wait for that long.
         let unavoidable = Duration::from_secs_f64(BLOCK_BYTES as f64 / self.rate());
         if status.queueing <= self.foreign_queueing + tolerated + unavoidable {
             self.cuts_in_a_row = 0;
@@ -126,7 +128,9 @@ impl Window {
                     8
                 };
                 self.horizon += (self.horizon / divisor).max((tolerated + unavoidable) / 2);
-                // While the horizon is shorter than a call on the idle link, the rate falls with every period.
+                // If there is no queue, raise the horizon towards the duration of a call on the
+                // idle link. With a shorter horizon the window cannot fill the link, so the
+                // measured rate, and the window with it, would shrink in every period.
                 if status.queueing <= tolerated {
                     let unqueued = self.latency.saturating_sub(status.queueing);
                     self.horizon = unqueued.clamp(self.horizon, self.horizon * 2);
@@ -137,7 +141,8 @@ impl Window {
             self.steps_since_cut = 0;
             let own_queueing = status.queueing - self.foreign_queueing;
             let unqueued = self.latency.saturating_sub(own_queueing);
-            // Bursts of calls often cause a short queue twice in a row.
+            // Cut gently at first. Bursts of calls often cause a short queue twice in a row, which
+            // does not justify halving the horizon.
             let percent = match self.cuts_in_a_row {
                 1 => 90,
                 2 if own_queueing <= 3 * tolerated => 85,
@@ -158,13 +163,15 @@ impl Window {
 const BLOCK_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
 /// 5 Mbit/s, which makes the first window about one stripe of 4+2.
 const INITIAL_RATE: f64 = 625_000.0;
-/// 250 Mbit/s. At this rate, so many calls end between two observations that one of them is delayed
-/// only by the link's queue.
+/// The rate from which a link counts as fast: 250 Mbit/s. So many calls then end between two status
+/// requests that the fastest of them is delayed only by the link's queue.
 const FAST_RATE: f64 = 31_250_000.0;
 const MIN_RATE: f64 = 8192.0;
-/// On an idle link of 100 ms, the window grows eightfold with each round trip.
+/// Long, so that the window ramps up quickly. On an idle link with a round trip of 100 ms, it grows
+/// eightfold with each round trip.
 const INITIAL_HORIZON: Duration = Duration::from_millis(800);
-/// Well below the two seconds after which a status request counts as lost.
+/// A status request may queue for up to one horizon, so this is well below the two seconds after
+/// which such a request times out.
 const MAX_HORIZON: Duration = Duration::from_millis(1200);
 const RATE_PERIOD: Duration = Duration::from_secs(2);
 /// Queueing delay that is always tolerated. Busy CPUs delay a status request by less than this.
@@ -173,8 +180,8 @@ const MIN_TOLERATED: Duration = Duration::from_millis(50);
 /// may be based on a queue that was still growing. With fewer cuts, processes that share a link
 /// blame each other for the queue, and it never drains.
 const MAX_CUTS_IN_A_ROW: u32 = 4;
-/// Number of small increases after a cut. If the queue has not returned by then, the cut was too
-/// deep or had another cause.
+/// Number of small increases of the horizon after a cut. If the queue has not returned by then, the
+/// cut was too deep or the delay had another cause, so the later increases are larger.
 const SMALL_STEPS: u32 = 3;
 
 #[cfg(test)]

@@ -19,8 +19,9 @@ use crate::get::congestion::Permit;
 
 /// Starts the call with the number `call`. `read` must do nothing before it is polled.
 ///
-/// The call is withdrawn if its drive `has_stalled` while it waited. Otherwise each queued call to a hanging drive
-/// would block the window in turn, until it is late.
+/// The call is not sent if `has_stalled` reports that another call to its drive became late while
+/// this one waited. Otherwise each queued call to a hanging drive would in turn occupy the window
+/// until it is late.
 pub(super) fn start(
     call: usize,
     admit: impl Future<Output = Result<Permit, StoreError>> + Send + 'static,

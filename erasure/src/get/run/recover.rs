@@ -10,6 +10,8 @@ use crate::health::Access;
 
 impl Run {
     /// Rebuilds the wanted blocks that failed or are late, or requests the blocks needed to do so.
+    /// Fails only if the stripe of the next block to return is unreadable. A later stripe's error
+    /// is held back until the blocks before it have been returned.
     pub(super) async fn recover_blocks(&mut self) -> Result<(), Unavailable> {
         let to_rebuild = self.blocks_to_rebuild();
         for (&row, fragments) in &to_rebuild {
@@ -69,7 +71,8 @@ impl Run {
         }
     }
 
-    /// Requests enough other blocks that the stripe can be rebuilt if all of them arrive.
+    /// Requests enough other blocks that the stripe can be rebuilt if all of them arrive. If no
+    /// block is left to request, the read waits for the late ones.
     fn request_others(
         &mut self,
         row: usize,

@@ -1,8 +1,8 @@
 //! A read's last resort: requests all unavailable blocks again before failing.
 //!
-//! While some drives go offline and others return, enough drives may be online at every moment, and
-//! yet a read may have tried each while it was offline. The failed blocks are therefore requested
-//! again, from all drives at once.
+//! Drives may go offline and return at different times. Then `k` of them may be online at every
+//! moment, although the read happened to try each one while it was offline. The failed blocks are
+//! therefore requested again, from all drives at once.
 //!
 //! If the response has begun, an error would truncate it. The read then retries several times over
 //! a few seconds, because a returning drive is reopened only at its next periodic check. A read

@@ -43,7 +43,9 @@ pub(super) struct AllowedMoves<'a> {
     occupancy: &'a Occupancy<'a>,
     pub(super) zone: usize,
     pub(super) node: usize,
+    /// Whether the fragment may move to another zone.
     pub(super) leaves_zone: bool,
+    /// Whether the fragment may move to another node.
     pub(super) leaves_node: bool,
     /// Number of the blob's fragments on this fragment's node.
     fragments: usize,
@@ -196,7 +198,7 @@ impl AllowedMoves<'_> {
 pub(super) struct Limits {
     zones: Vec<Sum>,
     nodes: Vec<Sum>,
-    /// Total bytes of one fragment of every blob.
+    /// The sum of the fragment lengths of all blobs, counting one fragment for each blob.
     one_fragment_bytes: u64,
 }
 
@@ -261,7 +263,7 @@ impl Sum {
     }
 
     /// Returns the minimum and maximum bytes. The maximum includes one fragment of each blob that
-    /// has none here yet.
+    /// has none here yet. `each` is the `one_fragment_bytes` of all blobs.
     const fn range(self, each: u64) -> (u64, u64) {
         (self.min, self.max + (each - self.one_fragment_bytes))
     }

@@ -73,7 +73,8 @@ impl PoolUsage {
     }
 }
 
-/// Returns the moves that `spread` would make for a blob whose fragments are `after` these drives.
+/// Returns the moves that the `spread` task would make for a blob whose fragments are on the drives
+/// numbered in `on`. Empty if the blob is evenly spread over zones and nodes.
 fn misplaced(
     tree: &DriveTree,
     spread: Option<&Spread>,
@@ -282,6 +283,7 @@ fn permille(part: u64, whole: u64) -> u64 {
     part.saturating_mul(1000) / whole.max(1)
 }
 
+/// The value 1 in the fixed-point numbers of [`rank`].
 const WHOLE: u64 = 1 << 32;
 /// The deviation from its share, in thousandths, at which a drive is corrected. New writes even out
 /// smaller deviations, because they prefer drives with free space.

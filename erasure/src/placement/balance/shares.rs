@@ -85,7 +85,8 @@ fn within(held: f64, (least, most): (u64, u64)) -> f64 {
 /// Returns the level at which `held` reaches `total`, or the highest level if it never does.
 fn level_of(total: f64, held: impl Fn(f64) -> f64) -> f64 {
     let (mut low, mut high) = (0.0, 1.0);
-    // At the level `HIGHEST`, even drives with a capacity of one byte would hold the total.
+    // Find an upper bound for the bisection. `HIGHEST` is always enough: at that level, even drives
+    // with a capacity of one byte would hold the total.
     while held(high) < total && high < HIGHEST {
         high *= 16.0;
     }

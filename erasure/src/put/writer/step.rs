@@ -93,6 +93,7 @@ impl Drop for DetachOnDrop {
     }
 }
 
+/// Turns a panic in `work` into an error.
 fn guarded<T>(
     work: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> BoxFuture<'static, Result<T, String>> {

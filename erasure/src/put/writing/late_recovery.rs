@@ -26,11 +26,12 @@ use crate::put::writer::Message;
 use crate::put::{STALL, SpareDrives};
 
 impl Writing<'_> {
-    /// Returns whether the `not_lost` fragments suffice, given that the missing ones can be rebuilt on
-    /// other drives.
+    /// Returns whether the put can still succeed with only the fragments in `kept`, by rebuilding
+    /// the others on other drives.
     pub(super) fn can_rebuild_from(&mut self, kept: FragmentSet) -> bool {
-        // This runs for every stripe, so the result is cached. It expires, because a zone outage
-        // becomes known shortly after the first failures.
+        // This runs for every stripe, so a positive result is cached. It expires after a second.
+        // When a zone fails, its other drives still look usable at first, and are known to be
+        // offline only after the next drive check.
         let is_known = |(checked_set, at): (FragmentSet, Instant)| {
             checked_set == kept && at.elapsed() < DRIVE_CHECK_INTERVAL
         };
@@ -40,7 +41,8 @@ impl Writing<'_> {
         self.rebuildable.is_some()
     }
 
-    /// Returns target drives for all fragments outside `not_lost`, if they would meet the write rule.
+    /// Chooses new drives for the fragments outside `kept`. Returns `None` if they can't be
+    /// rebuilt, or if the write rule would not be met even then.
     pub(super) fn targets(&self, kept: FragmentSet) -> Option<Vec<(usize, Drive)>> {
         let (layout, shared) = (self.spec.layout, self.shared);
         if self.spare_policy == SpareDrives::Forbidden || kept.len() < usize::from(layout.k()) {

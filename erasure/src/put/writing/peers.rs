@@ -1,5 +1,6 @@
-//! Selects the drives with which a drive's speed is compared. Behind a high-latency or
-//! low-bandwidth link, all drives of a zone lag, and none of them should count as slow.
+//! Selects the drives with which a drive's write speed is compared, to detect slow drives. A *far*
+//! zone is behind a high-latency or low-bandwidth link. All its drives lag, and none should count
+//! as slow for that, so they are compared only with each other.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ impl Writing<'_> {
     /// with each other.
     pub(super) fn record_commits(&self, mut commits: Vec<CommitTime>) {
         let mut by_zone = BTreeMap::<String, Vec<CommitTime>>::new();
-        // All drives of another region are behind the same link.
+        // If all drives are far, the write goes to another region. Its drives are all behind the
+        // same link, so they are compared as one group.
         if !commits
             .iter()
             .all(|it| is_far_drive(&*self.store, it.drive))
@@ -51,8 +53,9 @@ fn is_far_drive(store: &dyn FragmentStore, drive: DriveId) -> bool {
     round_trip.is_some_and(|it| is_far(store, it.shortest))
 }
 
-/// Returns the zone of a far drive. Also returns `None` if another node of the zone is near,
-/// because the drive's own node is then slow.
+/// Returns the drive's zone if that zone is far. Returns `None` if the drive is near, or if another
+/// node of its zone is near. In that case the delay comes from the drive's own node and not from
+/// the link.
 fn far_zone(store: &dyn FragmentStore, drive: DriveId) -> Option<String> {
     let drives = is_far_drive(store, drive).then(|| store.known_drives())?;
     let drive = drives.iter().find(|it| it.id == drive)?;
