@@ -74,8 +74,8 @@ impl Error {
             "ExpiredToken" | "TokenRefreshRequired" => return Self::Expired,
             "RequestTimeout" => return Self::Connection(self.to_string()),
             "SlowDown" | "RequestLimitExceeded" => true,
-            // A response without an error document, such as to a HEAD. A proxy sends the same
-            // during an outage.
+            // The response has no error document, as for a HEAD. A proxy sends the same during an
+            // outage, so this counts as throttling only with `Retry-After` or S3's request id.
             "Service Unavailable" => retry_after.is_some() || !self.may_be_from_proxy(),
             // Outside AWS, this code can refer to a single damaged object, even with `Retry-After`.
             "ServiceUnavailable" => {

@@ -221,7 +221,9 @@ impl HttpTransport {
         Ok(())
     }
 
-    /// Fails with a transient error if the response names another region, which the next request then uses.
+    /// Handles a response that may redirect to the bucket's region. If it names another region,
+    /// records that region for the next request, and fails with a transient error so that the
+    /// caller retries.
     async fn follow_region(
         &self,
         bucket: &str,

@@ -78,7 +78,8 @@ impl Client {
     pub async fn buckets(&self) -> Result<Vec<String>, Error> {
         const ROOT: &str = "ListAllMyBucketsResult";
         let (mut names, mut seen, mut token) = (BTreeSet::new(), HashSet::new(), None::<String>);
-        // AWS demands a page size from accounts with a raised quota. Other services may refuse the parameter.
+        // AWS requires a page size from accounts whose bucket quota was raised. Other services may
+        // refuse the parameter, and are then asked again without it.
         let mut page_len = Some("1000");
         loop {
             let request = self

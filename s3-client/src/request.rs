@@ -108,8 +108,9 @@ impl Request {
             return self.exchange(len, stream::empty().boxed()).await;
         }
         match self.read().await {
-            // The first request omits this header, because it would let a proxy compress other
-            // objects.
+            // The service decompressed a gzip object, so ask again for the stored bytes. The first
+            // request omits this header, because it would let a proxy compress objects that are
+            // stored uncompressed.
             Ok(response) if response.was_decompressed() => {
                 drop(response);
                 self.header("accept-encoding", "gzip").read().await
@@ -185,8 +186,9 @@ impl Request {
         self.exchange(Some(len), body).await
     }
 
-    /// Sends one attempt. The backoff wait is here and not in a transport, so that a transport
-    /// wrapper's checks run after it.
+    /// Sends one attempt. The wait for the shared backoff is here and not in a transport, so that
+    /// any checks in a wrapper of the transport run after the wait, just before the request is
+    /// sent.
     async fn exchange(&self, len: Option<u64>, body: Body) -> Result<Response, Error> {
         let Client {
             backoff,
