@@ -40,8 +40,8 @@ pub struct AlertSettings {
     pub file: PathBuf,
 }
 
-/// Posts alerts until it is dropped. Until a worker or gateway is watched, it reports a missing
-/// database.
+/// Posts alerts until it is dropped. Until `watch_worker` or `watch_gateway` is called, it reports
+/// that the database is unavailable.
 pub struct Alerts {
     source: Arc<OnceLock<Source>>,
     webhook: Arc<Webhook>,

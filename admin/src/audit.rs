@@ -60,8 +60,8 @@ async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<Trac
     })
 }
 
-/// Removes other callers' requests to buckets that `caller` is denied listing. Hiding only the
-/// object keys would not be enough, because the `key` filter could be used to guess them.
+/// Removes other callers' requests to buckets that `caller` may not list because of a Deny. Hiding
+/// only the object keys would not be enough, because the `key` filter could be used to guess them.
 async fn visible(
     catalog: &Catalog,
     caller: &Caller,

@@ -184,8 +184,8 @@ impl Catalog {
     }
 }
 
-/// Adds the objects that a bucket still serves from its import's source. The figure is an estimate
-/// from the source's last listing.
+/// Adds the objects of an imported bucket that have not been copied yet and are still served from
+/// the other store. The figure is an estimate from that store's last listing.
 pub(crate) fn with_uncopied(usage: Usage, import: &Import) -> Usage {
     let job = &import.job;
     if job.phase.is_detached() || job.was_copied {
@@ -201,7 +201,8 @@ pub(crate) fn with_uncopied(usage: Usage, import: &Import) -> Usage {
     }
 }
 
-/// Returns whether the bucket's objects exist only in MinIO's files, because copying has not begun.
+/// Returns whether the bucket's imported objects exist only in MinIO's files, because there was no
+/// space to copy them and moving them has not begun.
 pub(crate) fn is_served_in_place(import: &Import) -> bool {
     let volume = import.job.source.volume.as_ref();
     volume.is_some_and(|it| !it.has_fit && it.released_ms.is_none())

@@ -1,5 +1,5 @@
-//! The part of the admin API that needs only the metadata: identities, keys, buckets and their
-//! limits.
+//! [`Catalog`] is the part of the admin API that needs only the metadata: identities, keys, buckets
+//! and their limits.
 //!
 //! A gateway handles these requests itself, so that a key can be revoked while no worker runs.
 

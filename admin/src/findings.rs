@@ -67,7 +67,8 @@ fn name_region_of_commands(finding: &mut Finding) {
 pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     let mut findings = database::disks::findings(facts);
     findings.extend(database::findings(facts));
-    // Without the database no heartbeat is recorded and all background work fails. Those are symptoms.
+    // A critical finding so far means that the database is unusable. No heartbeat is recorded then
+    // and all background work fails, so skip the findings that would only report those symptoms.
     let has_database = Verdict::of(&findings) != Verdict::Critical;
     findings.extend(database::age::findings(facts));
     findings.extend(regions::findings(facts));

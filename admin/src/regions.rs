@@ -1,5 +1,5 @@
-//! Handlers that list, add, remove and forget regions, and confine a bucket to some of them.
-//! `backlog` has the handlers for the replication backlog.
+//! Handlers that list, add, remove and forget regions, and that *confine* a bucket, which restricts
+//! its data to some regions. `backlog` has the handlers for the replication backlog.
 //!
 //! Only a region that never had drives can be *removed*. A lost region is *forgotten*: its drives
 //! are given up for good, and objects that only it had are marked as lost.
@@ -252,7 +252,8 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
         for seen in &processes {
             admin.metadata.leave(seen.process.id).await?;
         }
-        // A new region of this name must not inherit the outage.
+        // Clear the declaration that the region is down, so that a later region of this name does
+        // not start as down.
         admin.metadata.region_up(&region).await?;
     }
     let forgotten = admin.metadata.forget_region(region.clone(), after).await?;
@@ -268,8 +269,8 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
     })
 }
 
-/// Returns whether a region exists or once existed. A region can be forgotten again, because the
-/// response may have been lost or placements left behind.
+/// Returns whether a region exists or once existed. Forgetting a region must be repeatable, because
+/// the response may have been lost or the first attempt may not have finished.
 async fn exists_or_existed(admin: &Admin, region: &Region) -> Result<bool, AdminError> {
     let records = admin.metadata.drive_records().await?;
     let mut drives = records.iter().filter_map(|record| record.drive.as_ref());
@@ -320,7 +321,8 @@ async fn check_not_a_destination(admin: &Admin, region: &Region) -> Result<(), A
 /// more.
 async fn remove_drives(admin: &Admin, region: &Region) -> Result<(), AdminError> {
     let records = admin.metadata.drive_records().await?;
-    // A machine may have moved to another region under its old name.
+    // Keep the nodes that have drives in another region: a machine may have moved there under its
+    // old name.
     let used_elsewhere: BTreeSet<String> = records
         .iter()
         .filter(|record| record.duty != DriveDuty::Removed)

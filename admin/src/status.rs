@@ -214,8 +214,8 @@ fn inexact(
 }
 
 impl Admin {
-    /// Returns the last count of blobs at risk. An outdated count of zero is withheld, because
-    /// operators wait for that zero before they take the next node offline.
+    /// Returns the last count of blobs at risk. Returns `None` instead of an outdated count of
+    /// zero, because operators take zero to mean that the next node may go offline.
     pub(crate) fn current_risk(&self) -> Option<Risk> {
         let risk = self.risk.borrow().clone()?;
         let is_outdated = risk.is_outdated(&self.drives.drives(), self.marks.as_ref());

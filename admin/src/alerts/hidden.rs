@@ -17,8 +17,9 @@ pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bo
     !facts.has_database() || is_uncounted(old, facts) || current.iter().any(|new| hides(new, old))
 }
 
-/// Returns whether `old` depends on a count of blobs at risk that is missing, outdated or partial,
-/// or that still shows such blobs in its region.
+/// Returns whether `old` is about blobs at risk, and the background count of those can't confirm
+/// that it has ended. That is so if the count is missing, outdated or partial, or still shows such
+/// blobs in the finding's region.
 fn is_uncounted(old: &Finding, facts: &Facts) -> bool {
     let background = facts.background.as_ref().filter(|it| !it.is_risk_outdated);
     let mut counts = background
@@ -84,8 +85,9 @@ fn hides(new: &Finding, old: &Finding) -> bool {
     }
 }
 
-/// Returns whether the finding is computed from heartbeats. Such a finding ignores offline
-/// processes, and its subject names no host.
+/// Returns whether the finding is computed from the processes' heartbeats. It disappears when its
+/// process goes offline, and its subject does not say which process that is. So any offline process
+/// may hide it.
 const fn is_from_heartbeats(code: Code) -> bool {
     matches!(
         code,

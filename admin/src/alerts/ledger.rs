@@ -147,7 +147,8 @@ impl Ledger {
         let alert = self.entry(&event.id, &event.problem);
         if event.change.is_open() {
             alert.sent = alert.sent.max(Some(event.problem.level()));
-            // An alert that is new here began while the database was down.
+            // The record lacks this alert if it began and was posted while the database was down.
+            // This process is then its witness.
             alert.witnesses.extend(is_new.then(|| name.to_owned()));
         } else if alert.witnesses.is_empty() {
             self.alerts.remove(&event.id);

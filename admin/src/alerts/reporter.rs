@@ -1,14 +1,14 @@
-//! The alert loop of one process. Each round computes the findings (the problems that `holdfast
-//! admin status` reports), updates the ledger and posts the changes to the webhook. The *ledger* is
-//! the record of open alerts that all processes share through the metadata.
+//! The alert loop of one process. Each round computes the findings (the problems that
+//! `holdfast admin status` reports), updates the ledger and posts the changes to the webhook. The
+//! *ledger* is the record of open alerts that all processes share through the metadata.
 //!
 //! With the database, any process may post after claiming that right in the ledger, so a process
 //! that can't reach the webhook does not block the others.
 //!
-//! Without the database, each process uses its last copy of the ledger, and the first registered
-//! process that still responds posts. That process records its deliveries when the database
-//! returns. The others can't learn whether it succeeded, so in a long outage each of them posts
-//! too, one after another.
+//! Without the database, each process uses its last copy of the ledger. Of the processes listed
+//! there that still respond, the first by name posts. That process records its deliveries when the
+//! database returns. The others can't learn whether it succeeded, so in a long outage each of them
+//! posts too, one after another.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -42,10 +42,11 @@ const OUTAGE_ROUNDS: u32 = 2;
 const REGISTER_ROUNDS: u32 = 2 * ROUNDS_PER_DELAY;
 /// A process that has not registered for this many rounds is considered stopped.
 const EXPIRY_ROUNDS: u32 = 10 * ROUNDS_PER_DELAY;
-/// Minimum expiry time, so that with a short delay a restart or a slow post is not mistaken for a
-/// stopped process.
+/// Lower bound of that expiry. If the alert delay is set very short, so are the rounds, and a
+/// restart or a slow post would be mistaken for a stopped process.
 const MIN_EXPIRY: Duration = Duration::from_secs(60);
-/// Lifetime of a claim to post. It is longer than a post takes.
+/// How long a process keeps the exclusive right to post after claiming it. It is longer than a post
+/// takes.
 const CLAIM_MS: u64 = 60_000;
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(300);
 const SYNC_LIMIT: Duration = Duration::from_secs(10);
@@ -76,7 +77,7 @@ pub(super) struct Reporter {
     tracker: Tracker,
     saved: SavedState,
     rounds_without_database: u32,
-    /// Time of the start, or of the last round without the database.
+    /// When this process started, or last had a round without the database.
     connected_since: Instant,
     /// Time since which this process has left pending events to other processes during a database
     /// outage.
@@ -141,7 +142,8 @@ impl Reporter {
                 &it.metadata,
                 GATEWAY_EXTRA_ROUNDS,
             ),
-            // A new machine that is still waiting for the rest of the cluster raises no alert.
+            // The process has never reached the database. It is a new machine that waits for the
+            // rest of the cluster, which is no reason for an alert.
             None if self.saved.cluster.is_empty() => return None,
             None => {
                 self.tracker
@@ -187,7 +189,8 @@ impl Reporter {
         Some(())
     }
 
-    /// Updates the shared ledger. Returns the events that this process has claimed.
+    /// Updates the shared ledger. If this process has claimed the right to post, returns the events
+    /// to post.
     async fn sync(&mut self, metadata: &Metadata, may_post: bool) -> Option<Vec<Event>> {
         loop {
             let text = metadata.setting(SETTING).await.ok()?.unwrap_or_default();
@@ -230,8 +233,8 @@ impl Reporter {
         if Duration::from_millis(now_ms.abs_diff(*registered_ms)) > self.period * REGISTER_ROUNDS {
             *registered_ms = now_ms;
         }
-        // No process can register during a database outage, so expire none until a full period has
-        // passed since.
+        // No process can renew its registration during a database outage. So remove none until the
+        // database has been back for the entire expiry time.
         let expiry = self.expiry();
         if self.connected_since.elapsed() > expiry {
             ledger.expire(now_ms.saturating_sub(expiry.as_secs() * 1000));
@@ -272,8 +275,8 @@ impl Reporter {
         let address = |name: &str| HttpUrl::parse(name.rsplit_once(' ')?.1).ok();
         let mut probes = Vec::new();
         for name in self.saved.ledger.reporters.keys() {
-            // Two machines may both listen on the same loopback address, and probing it would reach
-            // this process.
+            // Skip a process with the same address as this one. It listens on loopback on another
+            // machine, and the probe would reach this process instead.
             if *name < self.name && address(name) != address(&self.name) {
                 probes.extend(address(name).map(responds));
             }

@@ -44,8 +44,8 @@ pub(super) enum State {
     /// The finding has begun, and was not found in this round.
     Absent,
     Ended,
-    /// The finding depends on in-memory state that a restart has erased, so it is unknown whether
-    /// it ended.
+    /// It is unknown whether the finding has ended, because it depended on in-memory state that a
+    /// restart has erased.
     Forgotten,
 }
 
@@ -85,9 +85,12 @@ impl Tracker {
         })
     }
 
-    /// Returns whether `finding` begins without the usual delay. Failing requests become a finding
-    /// only after a delay, so they need no second delay. The exception is an outage with an open
-    /// alert that explains them, because the request finding outlasts the outage by a few seconds.
+    /// Returns whether `finding` begins without the usual delay. A finding about failing requests
+    /// does, because the requests have already failed for a while before it appears.
+    ///
+    /// The delay still applies if an open alert about an outage explains the failures. The finding
+    /// about the requests outlasts the outage by a few seconds, and would otherwise raise a new
+    /// alert just as the outage ends.
     fn is_urgent(&self, finding: &Finding) -> bool {
         let (code, region) = (finding.code, finding.subject.region.as_deref());
         let mut open = self
@@ -97,9 +100,9 @@ impl Tracker {
         code.is_outcome() && !open.any(|it| explains(&it.problem.finding, code, region))
     }
 
-    /// Processes the findings of one round. `is_hidden` says whether a finding may still be true
-    /// although it is not among them. The rounds that find a problem need not be consecutive, so a
-    /// finding that flaps quickly begins too.
+    /// Processes the findings of one round. A finding begins once more than `begin_after` rounds
+    /// have found it. They need not be consecutive, so a finding that flaps quickly begins too.
+    /// `is_hidden` says whether an absent finding may still be true.
     pub(super) fn observe(
         &mut self,
         findings: &[Finding],

@@ -103,7 +103,8 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
                 bucket,
                 configuration,
             };
-            // The rules record whether their author may change the audit log.
+            // Make this request as the caller, because stored lifecycle rules record whether their
+            // author may change the audit log.
             let mut as_caller = Request::clone(&request);
             as_caller.principal = Principal::Signed(Arc::clone(call.identity()?));
             let stored = s3.put_bucket_lifecycle(&Arc::new(as_caller), input).await;

@@ -1,5 +1,6 @@
 //! Groups the findings of `holdfast admin status` by their likely cause: a region, a machine, a
-//! drive or the database. The operator then sees one cause, with its symptoms listed under it.
+//! drive or the database. A *finding* is one problem, with its risk and the next step. The operator
+//! then sees one cause, with its symptoms listed under it.
 //!
 //! Findings are processed in the order of [`Kind`]. Each finding joins the first group that
 //! explains it, or starts a new group. No finding is dropped, so a wrong guess affects only its
@@ -57,7 +58,8 @@ enum Kind {
 struct Entry {
     finding: Finding,
     kind: Kind,
-    /// The machine of the finding's process or database server, or else its nodes.
+    /// The machine of the finding's process or database server, or else the finding's storage
+    /// nodes. For failing requests, also the machines on which they fail.
     machines: Vec<String>,
     /// For [`Kind::Requests`], the failures with the name of each process.
     failures: Vec<(String, RequestFailure)>,
@@ -66,7 +68,8 @@ struct Entry {
 /// Orders the findings so that each cause is followed by its group. The most urgent group is first.
 pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
     let mut entries = Vec::from_iter(findings.into_iter().map(|it| Entry::new(facts, it)));
-    // Of the two ends of a broken link, the one that has lost more nodes is the likelier cause.
+    // A broken network link is reported from both ends. The process that can't reach more nodes is
+    // the likelier cause, so it sorts first.
     entries.sort_by_key(|it| {
         let finding = &it.finding;
         let nodes = finding.subject.nodes.len();
@@ -83,8 +86,9 @@ pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
     groups.into_iter().flat_map(flatten_group).collect()
 }
 
-/// Returns whether `entry` joins `group`. A symptom may follow from any member. Other findings must
-/// follow from the group's cause, or unrelated faults would be chained.
+/// Returns whether `entry` joins `group`. A symptom joins if any member explains it. Any other
+/// finding must be explained by the group's first member, its cause. Otherwise a chain of
+/// explanations could put unrelated faults into one group.
 fn belongs_to(entry: &Entry, group: &[Entry]) -> bool {
     let is_symptom = (Kind::DatabaseSymptom..=Kind::Background).contains(&entry.kind);
     let members = if is_symptom { group } else { &group[..1] };
@@ -111,7 +115,8 @@ fn flatten_group(group: Vec<Entry>) -> Vec<Finding> {
 /// so it must be right for the whole group.
 fn adopt_advice(cause: &mut Finding, effect: &Finding) {
     match (effect.code, effect.severity) {
-        // A store without a journal refuses the usual commands.
+        // While the metadata's journal is stopped, the commands in the cause's next step would be
+        // refused. Use the journal's next step instead.
         (Code::JournalDegraded, Severity::Critical) => {
             cause.next_step.clone_from(&effect.next_step);
         }
@@ -162,7 +167,8 @@ impl Entry {
                 Kind::DatabaseFault | Kind::DatabaseOutage | Kind::DatabaseSymptom,
                 Kind::Background,
             ) => true,
-            // An unrelated warning must not take the place of an urgent next step.
+            // Don't group an urgent database finding under a less urgent one that may be unrelated,
+            // because its next step would be hidden.
             (cause, kind) if cause.is_of_database() => {
                 kind.is_of_database()
                     && (kind == Kind::DatabaseSymptom
@@ -297,8 +303,8 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::SeveralDatabaseLeaders => {
             Kind::DatabaseOutage
         }
-        // An unsafe setting is a cause in itself. A commit that timed out, in contrast, can be
-        // explained by another server's fault.
+        // If an unsafe PostgreSQL setting blocks writes, that is a cause in itself. Otherwise this
+        // finding is a symptom: a commit may time out because of another server's fault.
         Code::MetadataReadOnly if database::has_unsafe_setting(facts) => Kind::DatabaseOutage,
         Code::RegionOffline => Kind::Region,
         Code::ProcessRestarting => Kind::Crashes,
@@ -348,8 +354,8 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::DatabaseSettings | Code::DatabaseInOneRegion | Code::DatabaseLarge => {
             Kind::DatabaseSetup
         }
-        // This finding is critical days before writes stop, and must not be blamed for another
-        // outage meanwhile.
+        // Running out of transaction ids is critical days before writes stop. Until they do, it
+        // must not be shown as the cause of another outage.
         Code::DatabaseWraparound if !age::stops_writes(facts) => Kind::DatabaseRisk,
         code if !code.to_string().starts_with("database-") => Kind::Other,
         _ if finding.severity == Severity::Critical => Kind::DatabaseFault,

@@ -35,7 +35,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let servers = facts.database_statuses();
     let mut findings = access::findings(facts);
     let is_explained = Verdict::of(&findings) == Verdict::Critical || age::stops_writes(facts);
-    // Each of these findings names the servers that cause it.
+    // The findings about a missing leader or standby already describe all servers, so single
+    // servers are reported only if neither applies.
     let no_leader = no_leader(facts, &servers).filter(|_| !is_explained);
     match no_leader.or_else(|| no_standby(facts, &servers)) {
         Some(mut outage) => {
@@ -102,7 +103,7 @@ fn no_standby(facts: &Facts, servers: &[DatabaseStatus]) -> Option<Finding> {
         } => Some((standbys, *standbys_needed, it)),
         _ => None,
     });
-    // A former leader that still runs has no standbys.
+    // Use the leader with the most standbys. A former leader may still be running, but has none.
     let (standbys, needed, leader) = counts.max_by_key(|it| (it.0.len(), it.1))?;
     let needed = needed.max(usize::from(probe.needs_standby));
     let synchronous = standbys.iter().filter(|it| may_confirm_commits(leader, it));
@@ -231,7 +232,8 @@ fn stalled_advice(facts: &Facts) -> String {
 }
 
 fn unhealthy_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
-    // After a takeover, its finding already explains how to bring back the other site's server.
+    // After a takeover, skip the server: the finding about the takeover already explains how to
+    // bring it back.
     let probe = facts.database.as_ref()?;
     if probe.single_site().is_some() {
         return None;
@@ -314,9 +316,9 @@ fn several_leaders(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-/// Returns the leader that every standby follows, provided that the other leaders can't commit
-/// without a standby. The newest timeline proves nothing: a standby that was promoted by mistake
-/// has it, but lacks later writes.
+/// Returns the leader that has the acknowledged writes, if that is certain: every standby follows
+/// it, and the other leaders can't commit without a standby. Having the newest timeline proves
+/// nothing, because a standby that was promoted by mistake has it but lacks later writes.
 fn only_confirmed_leader(probe: &DatabaseProbe) -> Option<&str> {
     let (mut followed, mut standby_count) = (None, 0);
     for server in &probe.servers {

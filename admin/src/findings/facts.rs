@@ -68,8 +68,8 @@ pub(crate) struct Facts {
     pub(crate) certificates: PeerFacts,
     pub(crate) writability: Writability,
     pub(crate) missing_keys: Vec<String>,
-    /// This process's audit log failure. Other processes report this and the next four fields in
-    /// their heartbeats.
+    /// This process's audit log failure. For other processes, the equivalents of this field and the
+    /// next four are in their heartbeats.
     pub(crate) audit_failure: Option<AuditFailure>,
     /// This process's recent failure to get an SSE-KMS key.
     pub(crate) kms_failure: Option<String>,
@@ -79,7 +79,8 @@ pub(crate) struct Facts {
     pub(crate) slow_database: Option<SlowDatabase>,
     /// This process's HTTPS certificate.
     pub(crate) https: Option<HttpsReport>,
-    /// Reports on request results that are newer than the heartbeats.
+    /// Reports on failing requests that came directly from the processes, and are newer than their
+    /// heartbeats.
     pub(crate) direct_reports: Reports,
     /// The reason why the metadata refuses reads.
     pub(crate) read_error: Option<String>,
@@ -386,7 +387,8 @@ pub(crate) fn node_statuses(store: &RemoteStore, drives: &[Drive]) -> Vec<NodeSt
     let views = store.nodes();
     let status = |name: String| {
         let own: Vec<&Drive> = drives.iter().filter(|it| it.node == name).collect();
-        // A gateway's store leaves out the online nodes of other regions.
+        // A gateway has no entry for an online node of another region, so a node without an entry
+        // counts as online.
         let result = views.iter().find(|it| it.0.name == name).map(|it| &it.1);
         let view = result.and_then(|result| result.as_ref().ok());
         let reason = result.and_then(|result| result.as_ref().err());

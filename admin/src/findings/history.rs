@@ -4,8 +4,9 @@
 //! which every second can be read.
 //!
 //! The metadata does not record when a cut (a consistent state of a bucket) became due, or when a
-//! copy was requested. This process therefore remembers when it first saw each wait. A wait is
-//! never overstated: a restart or infrequent status requests only delay a finding.
+//! copy was requested. This process therefore measures each delay from when it first noticed it.
+//! The true delay may be longer, but never shorter: a restart or infrequent status requests can
+//! only make a finding appear later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +74,7 @@ pub(crate) struct PendingCopy {
 #[derive(Default)]
 pub(super) struct HistorySource {
     pub(super) histories: Sampled<HistoryFacts>,
-    /// Sampled separately, because these queries may be so slow that they run only rarely.
+    /// Cached separately, because these queries may be so slow that they can run only rarely.
     pub(super) copies: Sampled<Vec<PendingCopy>>,
     pub(super) points: Sampled<PointFacts>,
     /// Waits for cuts, keyed by the bucket and the time of its last cut.
@@ -195,8 +196,8 @@ fn pending_since(history: &History, snapshots: &[Snapshot], now_ms: u64) -> BTre
     regions
 }
 
-/// The start time of each wait that the last observation found. A key changes when the awaited work
-/// makes progress.
+/// When each pending cut or copy was first seen. The key includes the last completed work, so any
+/// progress gives a new key and restarts the measurement.
 struct Waits<K>(Mutex<BTreeMap<K, u64>>);
 
 impl<K> Default for Waits<K> {

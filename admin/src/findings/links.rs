@@ -27,9 +27,10 @@ pub(crate) struct LinkFacts {
     pub(crate) routes: Vec<RouteView>,
     /// The imports that still read from their source.
     pub(crate) imports: Vec<ImportView>,
-    /// The number of open conflicts of each of these imports, by bucket.
+    /// The number of open conflicts of each of these imports, by bucket. A *conflict*, or
+    /// difference, is a key that differs from the source and waits for the operator's choice.
     pub(crate) import_differences: Vec<(String, u64)>,
-    /// The volumes on which MinIO has run since they were copied.
+    /// The volumes on which MinIO has been started again since they were copied.
     pub(crate) used_volumes: BTreeSet<String>,
     /// The buckets that are missing from their MinIO volume, each with whether it can be served
     /// without the volume.

@@ -17,15 +17,18 @@ use holdfast_minio::{Activity, Volume, folders_of};
 
 use super::facts::Facts;
 
-/// An import from a volume, which is the set of folders of a stopped MinIO.
+/// An import from a MinIO volume.
 #[derive(Clone)]
 pub(super) struct VolumeImport {
     import: Import,
-    /// The address in the link, which is updated when the volume moves.
+    /// The volume's current address. It comes from the import's *link*, the stored record of its
+    /// source, which is updated when the volume moves.
     address: String,
-    /// A stamp of MinIO's activity on the volume when the last copy was requested.
+    /// A fingerprint of MinIO's activity on the volume, taken when the last copy was requested.
+    /// Later activity shows that MinIO has run since.
     activity: String,
-    /// The same stamp for the last comparison of users. Only for the volume of `holdfast server`.
+    /// The same fingerprint, taken when MinIO's users were last compared with this store's. It is
+    /// set only for the volume on whose folders `holdfast server` runs.
     users_activity: Option<String>,
 }
 
@@ -72,6 +75,7 @@ pub(super) async fn used_volumes(imports: &[VolumeImport]) -> BTreeSet<String> {
     used.await.unwrap_or_default()
 }
 
+/// Returns the buckets on whose volume MinIO has run again during their import.
 pub(super) fn returned(imports: &[Import]) -> BTreeSet<String> {
     let has_returned = |it: &&Import| {
         let facts = it.job.source.volume.as_ref();
@@ -193,7 +197,8 @@ impl Facts {
     }
 }
 
-/// Returns the advice to keep MinIO's files while offline drives would make a release fail.
+/// Returns the advice to keep MinIO's files if drives are offline. The copies are then not fully
+/// redundant, and a release would fail.
 fn keep_files(release: &ReleaseOutlook) -> Option<String> {
     let offline = release.offline_drives.as_ref()?;
     Some(format!(

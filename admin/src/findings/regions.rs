@@ -16,7 +16,8 @@ use super::storage::availability::reads_without;
 use super::text::listed;
 use crate::regions::metadata_loss::{MANAGED_REGION, is_stretched};
 
-/// A copy that has been pending for longer is late, even if its bucket has no objective.
+/// A copy that has been pending for longer than this is late, even if its bucket sets no limit on
+/// the replication lag.
 const LAG_LIMIT_MS: u64 = 15 * 60 * 1000;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -66,8 +67,8 @@ fn database_in_one_region(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let region = servers.first()?.region.as_ref();
-    // A managed service has one address, and its standbys can't be listed. This is only an info,
-    // because a warning could never be cleared.
+    // A managed database service has one address, so its standbys in other regions can't be seen.
+    // Report this only as information, because the operator could never clear a warning.
     let is_own = |site: &str| facts.regions().iter().any(|it| it.as_str() == site);
     if let Some(site) = region.filter(|it| it.as_str() == MANAGED_REGION && !is_own(MANAGED_REGION))
     {

@@ -28,7 +28,8 @@ pub(crate) struct PointFacts {
     pub(crate) late: Vec<(String, Region, u64)>,
     /// The buckets with a point that was dropped for lack of space.
     pub(crate) dropped: Vec<String>,
-    /// The regions for which `region forget` has begun and not ended.
+    /// The regions for which `holdfast admin region forget`, which gives a region up for good, has
+    /// begun and not finished.
     pub(crate) partly_forgotten: Vec<Region>,
 }
 
@@ -48,7 +49,8 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
         let age_ms = point.as_of_ms.map(|it| now_ms.saturating_sub(it));
         let labelled = age_ms.map(|it| (point.bucket.clone(), point.region.clone(), it));
         facts.ages.extend(labelled);
-        // A first point may take as long as the backfill.
+        // Don't count a missing or outdated point as late. Its replacement may have to wait until
+        // all existing objects are copied to the region.
         let age_ms = age_ms.filter(|_| !point.is_outdated).unwrap_or(0);
         if point.dropped_ms.is_some() {
             facts.dropped.push(point.bucket);
@@ -63,7 +65,8 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
 pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(dropped(points));
     findings.extend(points.partly_forgotten.iter().map(partly_forgotten));
-    // An offline region's own finding covers the points that wait for it, there or elsewhere.
+    // While any region is offline, late points are not reported: points in every region may be
+    // waiting for it, and it has its own finding.
     let regions = facts.regions();
     if regions.iter().all(|it| !facts.is_offline(it)) {
         findings.extend(

@@ -179,7 +179,7 @@ fn drives(facts: &Facts) -> Vec<Finding> {
         }
     }
     let groups = groups.into_iter().map(|((problem, _), mut drives)| {
-        // The next step names the first drive, which should be one that is not replaced yet.
+        // The next step names the first drive. Sort those that are already being replaced last.
         let is_replaced = |it: &Drive| {
             facts
                 .records

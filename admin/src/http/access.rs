@@ -84,8 +84,8 @@ pub fn allowed_actions(
     allowed.map(|route| route.action).collect()
 }
 
-/// Returns whether `identity` is a root key with a limit. Such a key has no admin actions, whatever
-/// the limit allows.
+/// Returns whether `identity` is a root key that was restricted by a policy of its own (a *limit*).
+/// Such a key has no admin actions, whatever that policy allows.
 pub(crate) const fn is_for_s3_only(identity: &Identity) -> bool {
     identity.user.is_none() && identity.key_limit.is_some()
 }

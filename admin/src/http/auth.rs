@@ -1,4 +1,5 @@
-//! Authentication: the signature covers the head and the whole body of every admin request.
+//! Authenticates admin requests. The signature must cover both the *head* (method, URL and headers)
+//! and the whole body.
 
 use std::sync::Arc;
 use std::time::Duration;

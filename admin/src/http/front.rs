@@ -4,9 +4,9 @@
 //! authenticates and authorizes them, using the client's address and transport as the gateway
 //! reports them (see `origin`).
 //!
-//! With a worker in the same process there is still one listener. It chooses a worker as every
-//! gateway does, so that all machines give the same responses. The local worker handles the probes
-//! and the requests that were already forwarded.
+//! If a worker runs in the same process, the two share this listener. Requests are still forwarded
+//! to the worker that any gateway would choose, so that all machines give the same responses. The
+//! local worker handles the probes and the requests that were already forwarded.
 
 mod balancer;
 mod gather;
@@ -109,7 +109,9 @@ impl GatewayFront {
             .unsigned_access(&head, origin)
             .await;
         if let Some(local) = &self.worker {
-            // The worker's metrics include the gateway's. Readiness is the gateway's, because balancers route S3 by it.
+            // The local worker serves `/metrics`, because its metrics include the gateway's.
+            // Unsigned readiness checks stay with the gateway, because load balancers route S3
+            // requests by them.
             let path = head.uri.path();
             let is_signed_probe =
                 path == GetReadiness::PATH && unsigned_access == UnsignedAccess::Signed;
@@ -203,8 +205,8 @@ impl GatewayFront {
             .policies
             .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
             .await;
-        // A gateway that is cut off from the leader must stay in its load balancer for the reads
-        // that it can still serve.
+        // A gateway that is cut off from the database's leader may still serve reads from a
+        // standby. It then reports that it can read, so that it stays in its load balancer.
         let (reads, writes) = match self.metadata.healthy() {
             Err(cause) if self.metadata.serves_local_reads() => (
                 Ok(()),
@@ -232,7 +234,8 @@ impl GatewayFront {
     ///
     /// There are three exceptions:
     ///
-    /// - Only the worker that started a verification knows of it, so all workers are tried.
+    /// - Only the worker that started a verification knows of it, so the workers are tried until
+    ///   one does.
     /// - An order to run a background task goes to all workers, because any of them may hold the
     ///   lease.
     /// - Requests about webhooks and repair go to the holder of the corresponding lease.
@@ -375,8 +378,8 @@ impl AdminService for GatewayFront {
             Err(error) => {
                 tracing::info!(request_id = %id, code = error.code, "admin request refused: {}", error.message);
                 let response = error.response(id).map(Body::new);
-                // Audit the request here, because possibly no worker did. The response is already
-                // an error, so a failure of the log is ignored.
+                // Audit the request here, because it may not have reached a worker that would. The
+                // response is already an error, so a failure of the audit log is ignored.
                 if let Ok(entry) = self.audit().begin(AuditService::Admin, &mut head, id) {
                     audit_request(entry.trail(), &head);
                     error.audit(entry.trail());

@@ -18,8 +18,9 @@ pub(crate) const LIST_BUCKET: &str = "s3:ListBucket";
 const HIDDEN: &str = "(hidden: s3:ListBucket is denied)";
 
 impl Caller {
-    /// Authorizes a response that can show any key of a bucket. For every prefix, `needed` must be
-    /// allowed, and neither `s3:ListBucket` nor `implied` may be denied.
+    /// Authorizes a response that can show any key of a bucket. The actions in `needed` must be
+    /// allowed for every prefix. `s3:ListBucket` and the actions in `implied` need no Allow, but
+    /// must not be denied for any prefix.
     pub(crate) async fn authorize_listing(
         &self,
         metadata: &Metadata,
@@ -27,7 +28,8 @@ impl Caller {
         needed: &[&str],
         implied: &[&str],
     ) -> Reply<()> {
-        // Root can replace any policy, and needs complete previews.
+        // Root is exempt. It could replace any policy anyway, and it needs previews that show every
+        // key.
         if self.identity.is_cluster_root() {
             return Ok(());
         }

@@ -2,9 +2,9 @@
 //! `/readyz` and `/metrics` depend on it.
 //!
 //! A worker sees a gateway as the peer of a forwarded request. The gateway therefore names the
-//! client in a header, with an HMAC over that claim and the request. The HMAC key is the secret of
-//! a root key: gateways and workers can read it from the metadata, and a client that knows it has
-//! all rights anyway.
+//! client in a header, the *claim*, with an HMAC over that claim and the request. The HMAC key is
+//! the secret of a root key: gateways and workers can read it from the metadata, and a client that
+//! knows it has all rights anyway.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -26,11 +26,11 @@ pub(crate) const fn route_of<'a, S, E: Endpoint, F>(_: fn(&'a S, &'a Call<E>) ->
     Route::of::<E>()
 }
 
-/// Lists the handlers of a topic. The topic must also be listed in `router.rs`.
+/// Lists the handlers of one module. That module must also be listed in `router.rs`.
 ///
-/// With `handlers!(Admin: remove)` the handler is
-/// `async fn remove(&Admin, &Call<api::RemoveDrive>) -> Reply<RemovedView>`. It runs only for
-/// authorized requests. Handlers that take a `Catalog` also run in gateways.
+/// With `handlers!(Admin: remove)` the handler is `async fn remove(&Admin, &Call<api::RemoveDrive>)
+/// -> Reply<RemovedView>`. It runs only for authorized requests. Handlers that take a `Catalog`
+/// also run in gateways.
 macro_rules! handlers {
     ($scope:ty: $($handler:path),+ $(,)?) => {
         pub(crate) const HANDLERS: &[$crate::http::route::Binding<$scope>] = &[$($crate::http::route::Binding {

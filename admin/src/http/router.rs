@@ -113,7 +113,8 @@ pub(crate) fn router(catalog: &Arc<Catalog>, admin: Option<&Arc<Admin>>) -> Rout
         .method_not_allowed_fallback(no_route)
 }
 
-/// Returns whether only a worker can handle requests for this route.
+/// Returns whether only a worker can handle requests for this route. A gateway has only the
+/// *catalog*: the routes that need nothing but the metadata.
 pub(crate) fn needs_worker(route: &Route) -> bool {
     let bound = ON_CATALOG.iter().copied().flatten().map(|it| &it.route);
     let mut on_catalog = bound.chain(SWITCHES.iter().map(|it| &it.route));

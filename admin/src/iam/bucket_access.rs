@@ -187,7 +187,9 @@ fn block_after(
     Ok(with_policy_block(false))
 }
 
-/// Returns the changes of one transaction, in an order in which the block never refuses the policy.
+/// Returns the steps of the transaction that stores the policy `text` and the public access
+/// `block`. They are ordered so that the block does not refuse the policy. `keeps_rest` says that
+/// only published prefixes change.
 fn steps(
     bucket: &BucketContext,
     text: Option<String>,
@@ -195,7 +197,8 @@ fn steps(
     keeps_rest: bool,
 ) -> BucketAccessChange {
     let old = bucket.access.block;
-    // The block must not keep a prefix from being unpublished while other public statements stay.
+    // Lift the block on public policies while only the prefixes change. Otherwise it would refuse
+    // to unpublish a prefix, because the policy's other public statements stay.
     let interim = PublicAccessBlock {
         block_public_policy: block.block_public_policy && !keeps_rest,
         ..block

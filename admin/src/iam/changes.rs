@@ -165,8 +165,8 @@ async fn set_status(iam: &Session, access_key: &str, status: KeyStatus) -> Reply
     Ok(iam.update_access_key(user, access_key, status).await?)
 }
 
-/// Stores a new default version, then deletes old versions to make space for the next update. In
-/// this order a refused update deletes nothing.
+/// Stores a new default version, then deletes old versions so that the next update stays within the
+/// limit on versions. In this order, an update that is refused deletes nothing.
 async fn update_policy(iam: &Session, policy: &str, document: &str) -> Reply<()> {
     let arn = iam.resolve_policy(policy).await?;
     iam.create_policy_version(&arn, document, Activation::SetAsDefault)

@@ -126,7 +126,8 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
     }
     if found.is_none() && may_be("role") {
         found = match session.role_identity(name).await {
-            // A caller without rights on roles still gets "not found" for an unknown name.
+            // The name was not given as a role. A caller who may not read roles should get "not
+            // found" for a mistyped name, and not "access denied".
             Err(IamError::AccessDenied(_)) if kind.is_none() => None,
             role => optional(role)?,
         };

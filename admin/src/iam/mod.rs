@@ -41,7 +41,8 @@ impl Catalog {
         caller: &Caller,
         account: Option<&str>,
     ) -> Reply<Session> {
-        // The IAM service would treat an unknown origin as plain HTTP.
+        // Refuse a caller whose address and transport are unknown. The IAM service would assume
+        // plain HTTP, and could evaluate policy conditions wrongly.
         let origin = match caller.origin {
             None if !caller.identity.is_cluster_root() => {
                 return Err(AdminError::denied(

@@ -21,7 +21,8 @@ const MAX_PAGE: usize = 500;
 
 handlers!(Catalog: list, resolve);
 
-/// The source of a bucket's import, or one of its destinations.
+/// The other store in a comparison: the source of a bucket's import, or one of its replication
+/// destinations.
 struct Side {
     pair: Pair,
     destination: Option<String>,
@@ -53,6 +54,7 @@ async fn sides(catalog: &Catalog, name: &str) -> Reply<Vec<Side>> {
 }
 
 impl Side {
+    /// Returns the text that orders the sides, and that a cursor uses to name one.
     fn position(&self) -> String {
         self.pair.route.unwrap_or_default().to_string()
     }
@@ -95,7 +97,8 @@ async fn list(catalog: &Catalog, call: &Call<api::ListLinkDifferences>) -> Reply
     call.caller()?
         .authorize_listing(&catalog.metadata, &call.params.name, &[], &[])
         .await?;
-    // The differences include the keys that only a destination has.
+    // The differences can name keys that only the destination has. So the caller must not be denied
+    // listing a destination in this store either.
     let mut filter = call.caller()?.key_filter(&catalog.metadata);
     for side in &sides {
         if let Some(name) = &side.destination

@@ -2,7 +2,8 @@
 //! a stopped MinIO, which an import reads directly. A *release* deletes MinIO's files once their
 //! objects are copied. *Retiring* the volume afterwards removes its link.
 //!
-//! The command, the console and the step of a single import all start a release here.
+//! Every release starts here, whether it is requested for the whole volume or as a step of one
+//! import.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::imports::{PathSample, ReleaseSpaceView, VolumeRequest, VolumeView};
@@ -59,7 +60,7 @@ async fn release_volume(admin: &Admin, call: &Call<api::ReleaseVolume>) -> Reply
     })
 }
 
-/// Previews a release. If there are no obstacles, also returns the imports to pass to
+/// Previews a release. If nothing prevents it, also returns the imports to pass to
 /// `Metadata::begin_import_phase`.
 async fn forecast(
     admin: &Admin,

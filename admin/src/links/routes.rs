@@ -49,7 +49,8 @@ async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<Rou
                 key: String::from_utf8_lossy(&key).into_owned(),
                 reason,
             }));
-            // A key may have been retried since it was counted.
+            // This list is complete, so use its length as the count. A failed key may have been
+            // retried since the first count.
             if view.failures.len() < LISTED_FAILURES {
                 view.failed = view.failures.len() as u64;
             }

@@ -12,7 +12,8 @@ use crate::http::error::AdminError;
 use crate::http::route::Reply;
 use crate::state::Admin;
 
-/// Maps a refusal to a conflict, because it depends on the store's state.
+/// Converts an import's error. A refused step becomes a 409 Conflict, because it depends on the
+/// store's state and not on the request.
 pub(super) fn conflict(error: TransferError) -> AdminError {
     match error {
         TransferError::Refused(reason) => AdminError::conflict(reason),
@@ -40,8 +41,11 @@ pub(super) async fn plan(
     Ok(Some(import))
 }
 
-/// Refuses a step that depends on an unavailable region. Copies in a region that is declared down
-/// don't count, and those in an offline region may never be readable again.
+/// Refuses a step that depends on an unavailable region.
+///
+/// Copying into a region that the operator has declared down is refused, because copies there don't
+/// count. Finishing the import or deleting the source's files is refused while a region is offline
+/// and not declared down, because that region may have the only copies.
 async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply<()> {
     let down = admin.metadata.regions_down().await?;
     let is_down = |region: &Region| down.iter().any(|(name, _)| name == region);

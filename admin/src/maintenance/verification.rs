@@ -21,7 +21,8 @@ use crate::state::Admin;
 
 handlers!(Admin: show, begin, stop);
 
-/// Buffers a worker's response, and returns it with whether that worker knows of a verification.
+/// Buffers a worker's response, and returns it with whether that worker has ever run a
+/// verification. A gateway uses this to find the worker that runs it.
 pub(crate) async fn knows(response: Response<Body>) -> Result<(Response<Body>, bool), AdminError> {
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|error| {

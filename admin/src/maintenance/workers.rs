@@ -16,8 +16,8 @@ use crate::state::Admin;
 
 handlers!(Admin: list, pace, pause, resume, run, repair);
 
-/// Returns the name of the process that currently holds a lease. Only that process knows the status
-/// of the work.
+/// Returns the name of the process that currently holds the lease `name`. Only that process knows
+/// the status of the work.
 pub(crate) async fn lease_holder(
     metadata: &Metadata,
     name: &str,

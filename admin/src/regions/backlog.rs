@@ -51,7 +51,8 @@ pub(super) async fn replication(
         .map(|it| (it.region.as_str(), it.bucket.as_str()))
         .collect();
     for lag in &mut owed {
-        // The backfill may still find older pending objects.
+        // The time up to which the region is complete is unknown, because the backfill may still
+        // find older objects that it lacks.
         if unsearched.contains(&(&lag.region, &lag.bucket)) {
             lag.complete_until_ms = None;
         }

@@ -57,8 +57,8 @@ impl LagHistory {
     }
 }
 
-/// Returns the time up to which the region has all writes. It is unknown while objects written
-/// before the policy named the region are missing.
+/// Returns the time up to which the region has all writes. Returns `None` while it still lacks
+/// objects that were written before the policy included the region.
 pub(crate) fn complete_until_ms(lag: &Lag) -> Option<u64> {
     lag.oldest_ms.filter(|_| lag.older == 0)
 }

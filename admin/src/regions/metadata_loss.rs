@@ -20,8 +20,8 @@ use crate::state::Admin;
 use crate::status::cluster::database_status;
 use crate::status::sampled::QUERY_LIMIT;
 
-/// The lag that the journal promises not to exceed. An idle store's journal is 0 s behind, but the
-/// loss may happen under load.
+/// The most that the journal may lag by design. Reports use at least this value: an idle store's
+/// journal is 0 s behind, but the loss may happen under load.
 const JOURNAL_WINDOW_SECONDS: u64 = 10;
 
 /// The region in `[metadata] servers` of a managed database that fails over between regions.
@@ -161,7 +161,8 @@ impl MetadataCopies {
         let unlisted = standbys
             .iter()
             .find(|name| !servers.iter().any(|it| it.name.eq_ignore_ascii_case(name)));
-        // After a takeover, the other site's server may lack acknowledged writes.
+        // After a *takeover*, one of two sites commits alone. The other site's server may then lack
+        // acknowledged writes, so it does not count.
         if let Some(only) = probe.single_site() {
             servers.retain(|it| it.name == only.name);
         }

@@ -85,9 +85,9 @@ async fn up(admin: &Admin, call: &Call<api::DeclareRegionUp>) -> Reply<DoneView>
     ))
 }
 
-/// Returns how a bucket's writes behave without `region`, or `None` if they never wait for it. Each
-/// of the `policies` can be an object's storage class, which adds its regions and commit mode to
-/// the bucket's.
+/// Returns how a bucket's writes behave without `region`, or `None` if they never wait for it. All
+/// `policies` are considered, because an object can name any of them as its storage class. That
+/// policy's regions and commit mode then apply in addition to the bucket's.
 fn outage_behavior(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<PromiseView> {
     let of_bucket = policies.iter().find(|policy| policy.name == bucket.policy);
     let waits = |class: &&Policy| {

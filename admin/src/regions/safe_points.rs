@@ -93,8 +93,8 @@ fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
-/// Converts the request's `old_access` flag, which says whether recovered objects lose the
-/// protection that their keys were given later.
+/// Converts the request's `old_access` flag. If it is set, a recovered object gets back its old
+/// access settings, even if its key was protected more strictly later.
 pub(super) const fn protection(old_access: bool) -> LaterProtection {
     match old_access {
         true => LaterProtection::Drop,

@@ -1,8 +1,8 @@
 //! Handlers that create, list, detach and delete forks. A *fork* is a writable bucket that starts
 //! as a past state of another bucket, its *base*. *Detaching* makes it independent of the base.
 //!
-//! Creating a fork needs all rights. Otherwise a user's Allow statements on the fork's name could
-//! be used to read any object.
+//! Creating a fork needs all rights. Otherwise a user could fork any bucket under a name that the
+//! user's policies allow, and so read its objects.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DoneView;

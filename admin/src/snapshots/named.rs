@@ -60,7 +60,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateSnapshot>) -> Reply<Sn
     request.buckets.sort();
     request.buckets.dedup();
     let mut buckets = Vec::new();
-    // The metadata refuses a snapshot of more buckets than this.
+    // Look up no more buckets than one snapshot may have. `create_snapshot` refuses a longer list.
     for bucket in request.buckets.iter().take(NewSnapshot::MAX_BUCKETS) {
         buckets.push(find_bucket(catalog, bucket).await?);
     }

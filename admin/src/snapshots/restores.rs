@@ -78,8 +78,9 @@ async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<Resto
     Ok(view(bucket, restore))
 }
 
-/// Refuses to restore a bucket that mirrors its changes back to an import's source, while a region
-/// is down or objects are lost. The mirror would overwrite objects that only the source still has.
+/// Refuses to restore a bucket that *mirrors* (sends its changes back to the source of its import),
+/// while a region is down or objects are lost. The source may then have the only copy of an object,
+/// and the mirror would overwrite it.
 async fn check_mirror(catalog: &Catalog, bucket: &Bucket) -> Reply<()> {
     let metadata = &catalog.metadata;
     let routes = metadata.routes(Some(bucket.id)).await?;

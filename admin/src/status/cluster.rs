@@ -138,7 +138,8 @@ pub(crate) fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> Da
             }
         }
         ServerState::Unreachable(reason) => {
-            // A standby that is not in the URL only has to reach the leader.
+            // This process need not reach a standby that is not in its database URL. Such a standby
+            // counts as online if it is connected to the leader.
             let mut connected = leader.into_iter().flat_map(|it| it.1);
             if server.is_in_url || !connected.any(|it| it.eq_ignore_ascii_case(&server.name)) {
                 status.role = DatabaseRole::Offline;

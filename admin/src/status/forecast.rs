@@ -31,8 +31,8 @@ impl Sample {
         }
     }
 
-    /// Returns whether two samples have about the same capacity. The capacity that ZFS and btrfs
-    /// report varies a little.
+    /// Returns whether two samples are of the same set of drives, judging by their total capacity.
+    /// A small difference is allowed, because the capacity that ZFS and btrfs report varies.
     fn has_same_drives(self, other: Self) -> bool {
         self.capacity_bytes.abs_diff(other.capacity_bytes) <= self.capacity_bytes / 5000
     }

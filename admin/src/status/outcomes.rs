@@ -62,7 +62,8 @@ pub struct RequestHealth {
 struct State {
     reads: Results,
     writes: Results,
-    /// `None` until the shared address has been probed.
+    /// The results of probing the address that the region's gateways share. `None` until it has
+    /// been probed.
     address: Option<Streak>,
     /// Time of the last committed heartbeat. `None` for a process that sends none.
     last_heartbeat: Option<Instant>,
@@ -126,9 +127,9 @@ impl RequestHealth {
         self.state.lock().region_writes = shared.map(|it| (*it).clone());
     }
 
-    /// Marks writes as not ready, on the same evidence that makes the status critical. Reads stay
-    /// ready, because otherwise an orchestrator would remove all gateways when only some requests
-    /// fail.
+    /// Marks writes as not ready if they keep failing here or in the whole region, or if no
+    /// heartbeat can be committed. Reads stay ready, because otherwise an orchestrator would remove
+    /// all gateways when only some requests fail.
     pub(crate) fn observed(&self, mut readiness: Readiness) -> Readiness {
         let state = self.state.lock();
         let failed = |scope: &str, it: &RequestFailure| {
@@ -192,8 +193,8 @@ impl RequestHealth {
         }
     }
 
-    /// Returns the report for unsigned requests. Causes and S3's messages can name hosts, regions
-    /// and keys, so it has only error codes and the fixed texts of probes.
+    /// Returns the report for unsigned requests. It has only error codes and the probes' fixed
+    /// texts, because detailed causes and S3's messages can name hosts, regions and keys.
     pub(crate) fn public_report(&self) -> ServiceReport {
         let mut report = self.report();
         let state = self.state.lock();
@@ -226,8 +227,9 @@ impl RequestHealth {
         reports
     }
 
-    /// Clears the probe results of a gateway that returns to its balancer in full health. Its
-    /// failed probes affected no client.
+    /// Clears the probe results when a gateway is fully healthy again and returns to its load
+    /// balancer. The probes that failed meanwhile must not be reported, because the gateway had no
+    /// clients then.
     pub(crate) fn forget_probes(&self) {
         let mut state = self.state.lock();
         state.reads.probes = Streak::default();
@@ -268,7 +270,8 @@ impl Results {
 }
 
 /// Returns whether these failures, one per gateway, affect all gateways of a region. A full
-/// database does, although the probes of an idle gateway need no space and succeed.
+/// database always counts as affecting all. An idle gateway would not report it, because its probes
+/// need no space and succeed.
 pub(crate) fn is_everywhere(failures: &[&RequestFailure], gateways: usize) -> bool {
     failures.len() >= gateways || failures.iter().any(|it| it.error.contains(METADATA_FULL))
 }

@@ -82,7 +82,8 @@ impl Admin {
 struct Facts {
     /// The policy's schemes, with the main scheme first.
     schemes: Vec<Scheme>,
-    /// The name of a policy with less parity. Its objects may be newer than the census.
+    /// The name of another policy with less parity, if there is one. It is mentioned because the
+    /// census may not have counted its newest objects yet.
     weaker_policy: Option<String>,
     drives: Vec<Drive>,
     shared_disks: Option<usize>,
@@ -115,7 +116,8 @@ fn promise(facts: &Facts) -> ProtectionView {
     let stored = census.and_then(|it| it.weakest);
     let metadata = journal.map(|it| it.holders.len().saturating_sub(1));
 
-    // If no new objects can be written, there is no baseline, so every figure is mentioned.
+    // A figure is mentioned only if it is worse than that of new objects. If no new objects can be
+    // written, every figure is mentioned.
     let is_weaker = |spares: usize| new.as_ref().is_none_or(|it| spares < it.spares);
     let mut exceptions = Vec::new();
     let refused = schemes.iter().zip(&writes).find(|it| it.1.is_none());
@@ -196,7 +198,8 @@ impl NewObjects {
         let mut limits: Vec<u64> = limits.filter(|it| *it < MAX_BLOB_BYTES).collect();
         limits.sort_unstable();
         for limit in limits {
-            // Test twice the size, because even equal drives differ a little.
+            // Test an object of twice that size. Drives that fill evenly still differ a little, so
+            // a size just above one drive's limit would fit on the others.
             match what_if.spares_of_write(limit * 2) {
                 Some(spares) if spares < worst.spares => {
                     worst.spares = spares;

@@ -21,9 +21,9 @@ pub(crate) fn with_audit(mut readiness: Readiness, failure: Option<AuditFailure>
     readiness
 }
 
-/// Adds a *hold*, during which the metadata refuses writes or all requests because it may lack
-/// recent changes. The holds of an empty database are skipped, because it has no drives and is not
-/// ready anyway.
+/// Adds the effect of a *hold*: a state in which the metadata refuses writes or all requests,
+/// because it may lack recent changes. A hold because of an empty database is skipped: such a
+/// database lists no drives, so the process is not ready anyway.
 pub(crate) fn with_hold(mut readiness: Readiness, hold: Option<Hold>) -> Readiness {
     if let Some(hold @ (Hold::Outdated | Hold::Promoted)) = hold {
         readiness.writes = false;

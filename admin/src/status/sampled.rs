@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 const PAUSE_FACTOR: u32 = 20;
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// Age at which a result is reported as outdated. It allows for a pause between two queries of a
-/// minute each.
+/// Age at which a result is reported as outdated. It allows for two queries of a minute each, with
+/// the longest pause between them.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(180);
 
 /// Chooses the pauses between the runs of a query.

@@ -83,7 +83,8 @@ impl TrafficHistory {
     fn view(&self, minutes: u64, now_ms: u64) -> TrafficView {
         let span_ms = minutes * 60_000;
         let period_ms = (span_ms / MAX_PERIODS).next_multiple_of(SAMPLE_MS);
-        // Allow a second for the other gateways to take their last sample too.
+        // End a second early, so that the other gateways have also taken their sample for the last
+        // period.
         let end_ms = now_ms.saturating_sub(1000) / period_ms * period_ms;
         let range = end_ms.saturating_sub(span_ms / period_ms * period_ms)..end_ms;
         let samples = self.samples.lock();

@@ -6,9 +6,10 @@
 //! whether another region can. A set's *spares* are the further fragments that its blobs can lose,
 //! and are negative if they are unreadable.
 //!
-//! The cost is bounded: if there are too many such blobs, the result is a lower bound until
-//! `search` has checked them all. Blobs that still wait for their copy to a region are checked
-//! immediately, because in a replicated bucket they are the few that exist in only one region.
+//! The cost of a count is bounded. If there are too many such blobs, the result is a lower bound
+//! until the background task in `search` has checked them all. Meanwhile the blobs that still wait
+//! for their copy to another region are checked first. They exist in only one region, so they are
+//! the likeliest to be unreadable.
 
 mod refresh;
 mod search;
@@ -164,7 +165,7 @@ impl Availability {
         mut members: MemberWalk,
     ) -> Result<Vec<BlobId>, MetadataError> {
         let mut blobs = Vec::new();
-        // Pages can be short, or hold only deleted blobs.
+        // Limit the number of pages too, because a page can be short or hold only deleted blobs.
         for _ in 0..2 * MAX_BLOBS / BLOBS_PER_QUERY {
             if members.is_empty() || blobs.len() > MAX_BLOBS {
                 break;

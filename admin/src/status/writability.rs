@@ -32,8 +32,9 @@ pub struct PolicyCache {
 #[derive(Debug, Default)]
 struct KnownPolicies {
     all: Vec<Policy>,
-    /// How buckets use the policies. This is read only while a policy other than the default can't
-    /// be written, or a policy waits for a region that can't accept writes.
+    /// How buckets use the policies. Finding that out reads all buckets, so it is done only when it
+    /// matters: while a policy other than the default can't be written, or a policy waits for a
+    /// region that can't accept writes.
     uses: BTreeSet<PolicyUse>,
 }
 
@@ -41,7 +42,7 @@ struct KnownPolicies {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct PolicyUse {
     policy: String,
-    /// The other regions of the policy that count for its commit mode.
+    /// The other regions that a write may have to wait for, depending on the commit mode.
     awaited: Vec<Region>,
     /// Whether filters or replication rules give some objects other regions.
     varies: bool,
@@ -56,8 +57,9 @@ pub(crate) struct Writability {
     /// `layout` or the layout that the store was created with, whichever needs fewer drives for a
     /// read.
     pub(crate) read_layout: Layout,
-    /// Whether the default policy and every policy that a bucket uses can be written here, and at
-    /// least one bucket's writes don't wait for a region that can't accept them.
+    /// Whether writes work here. The default policy and every policy that a bucket uses must fit on
+    /// this region's drives. In addition, not all buckets may be waiting for a region that can't
+    /// accept writes.
     pub(crate) is_writable: bool,
     /// One reason for each policy that can't be written here, used or not, and for each policy that
     /// waits for a region that can't accept writes.
@@ -166,7 +168,8 @@ impl KnownPolicies {
                 writability.reasons.push(format!("policy {name}: {cause}"));
             }
         }
-        // A balancer must keep a gateway that can still write to some buckets while another region is down.
+        // An unavailable region makes this gateway unready only if it stops the writes of all
+        // buckets. A load balancer must keep a gateway that can still write to some.
         let mut are_all_stopped = !self.uses.is_empty();
         for used in &self.uses {
             let reason = used.stopped_by_regions(&self.all, drives);

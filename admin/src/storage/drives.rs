@@ -1,7 +1,8 @@
 //! Handlers that list the drives and change the set of drives while the store runs ([`DriveSet`]).
 //!
-//! *Draining* moves all fragments off a drive, so that it can be removed. After each change, a
-//! single server's master keys are split over its drives again.
+//! *Draining* moves all fragments off a drive, so that it can be removed. A single server stores
+//! its master keys as secret shares on the drives, so the shares are regenerated when a drive is
+//! added, replaced or removed.
 
 pub(crate) mod below_quorum;
 mod departure;

@@ -2,8 +2,9 @@
 //! survive as many drive losses as any storage policy or stored object does.
 //!
 //! A command that changes the drives or the policies calls [`fit`], which never reduces the number
-//! of copies. Only [`follow`] does, because only the *census*, the background count of all blobs,
-//! can show that no stored object has the stronger layout any more.
+//! of copies. After a policy is weakened, stored objects may still have the stronger layout. So
+//! only [`follow`] reduces the number, once the *census*, the background count of all blobs, shows
+//! that none is left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ const COMMAND_WAIT: Duration = Duration::from_secs(20);
 /// Interval of the periodic check, which catches up after a command that failed halfway.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before the journal shrinks, so that uploads that began under the stronger policy can
-/// commit. A later commit raises the size again.
+/// commit and be counted. If one commits even later, the journal grows again.
 const SHRINK_DELAY_MS: u64 = 60_000;
 
 /// Returns the journal size that the policies require, with the draining and removed drives that it

@@ -25,7 +25,8 @@ pub(crate) struct Shortfall {
     protect: FailureDomain,
     needed: usize,
     online: usize,
-    /// Number of protected nodes or zones that have a drive online.
+    /// Number of nodes with a drive online, or of zones if the policy protects against the loss of
+    /// a zone.
     domains: usize,
 }
 

@@ -76,8 +76,8 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
             }
             let generation = policy.generation;
             tracing::info!(policy = name, generation, "changed a policy");
-            // Wake the census, because the reported protection must include the objects written
-            // with the previous layout.
+            // Wake the census, which counts the stored objects by their redundancy. The reported
+            // protection must include the objects written with the previous layout.
             let _is_local = admin.upkeep.workers.wake("census");
             journal_size::fit(&admin.metadata).await;
             admin.reshare_keys().await;
@@ -192,8 +192,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Refuses a change to a drive class that another region lacks, because that region's gateways
-    /// store their uploads locally.
+    /// Refuses a change to a drive class that another region lacks. That region's gateways store
+    /// their uploads on its own drives, so their writes would fail.
     async fn check_writes_in_other_regions(
         &self,
         previous: &Policy,

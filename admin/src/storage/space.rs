@@ -78,7 +78,7 @@ async fn for_regions(admin: &Admin, max_rows: u64) -> Reply<[SpaceUseView; 4]> {
         admin.metadata.fallback_bytes(max_rows),
         admin.metadata.demand_usage(),
     )?;
-    // Each point reports the bytes of all points of its bucket.
+    // Each point reports the total for its whole bucket, so keep one value per bucket.
     let mut by_bucket =
         BTreeMap::from_iter(points.into_iter().map(|it| (it.bucket, it.kept.bytes)));
     by_bucket.extend(loss_points.into_iter().map(|it| (it.bucket, it.kept_bytes)));
@@ -118,7 +118,7 @@ async fn deleted(metadata: &Metadata, moved: OldCopies, max_rows: u64) -> Reply<
         kind.to_free = RESTORE_POINTS;
         all_bytes
     } else if is_partial {
-        // Skip `held_by`, because it reads all garbage.
+        // There is too much garbage to count, and `held_by` would read all of it.
         0
     } else {
         let held = metadata.held_by(&backups).await?;

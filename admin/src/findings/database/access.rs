@@ -109,6 +109,7 @@ fn connection_failure(
 const LOST_DATABASE: &str = "Do not empty any drive. Check that the metadata URL leads to the right server. If the database \
      was lost, rebuild it with `holdfast admin metadata recover-backup --to FILE`, as the runbook \"A lost database\" shows.";
 
+/// Reports a database that is empty, or whose tables Holdfast's role can't see.
 fn missing_tables(facts: &Facts) -> Option<Finding> {
     let (leader, vitals) = facts.database.as_ref()?.vitals()?;
     if let Some(tables) = &vitals.hidden_tables {
@@ -160,6 +161,7 @@ pub(super) fn blocks_requests(table: &str) -> bool {
     REQUEST_TABLES.contains(&table)
 }
 
+/// Reports another session's lock that blocks Holdfast.
 fn lock(facts: &Facts) -> Option<Finding> {
     let (leader, vitals) = facts.database.as_ref()?.vitals()?;
     let lock = vitals.lock.as_ref()?;

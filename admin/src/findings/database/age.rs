@@ -20,7 +20,8 @@ pub(super) const STOP_AGE: u64 = (1 << 31) - 3_000_001;
 /// The age at which the finding becomes critical. It leaves three days at 1,000 transactions a
 /// second.
 const CRITICAL_AGE: u64 = 1_850_000_000;
-/// Transactions allowed beyond the freeze age, because vacuuming a large table takes hours.
+/// How far the age may exceed PostgreSQL's freeze age, at which autovacuum starts, before a
+/// warning. The allowance is large because vacuuming a large table takes hours.
 const VACUUM_ALLOWANCE: u64 = 300_000_000;
 /// The age at which a slot or prepared transaction counts as blocking the vacuum. A slot that is in
 /// use catches up within seconds.
@@ -64,7 +65,8 @@ fn wraparound(leader: &str, vitals: &Vitals) -> Option<Finding> {
         "PostgreSQL is running out of transaction ids: its database {database} has not been vacuumed for {} transactions",
         millions(age)
     );
-    // Ignore a younger blocker, because a vacuum can make progress despite it.
+    // Blame the oldest session, slot or prepared transaction only if it is old enough to matter. A
+    // vacuum can make progress despite a younger one.
     let blocker = vitals.vacuum_blocker.as_ref();
     let next_step = match blocker.filter(|it| it.age > vitals.freeze_age.min(age / 2)) {
         Some(blocker) => {
@@ -123,8 +125,9 @@ fn blocked_vacuum(leader: &str, vitals: &Vitals) -> Option<Finding> {
     })
 }
 
-/// Reports a disconnected standby by its slot, which is the only sign of it when all servers share
-/// one host name. Servers that are listed separately are probed directly.
+/// Reports a disconnected standby by its inactive replication slot. That is the only sign of it if
+/// all servers are behind one host name. If the URL lists the servers separately, each is probed
+/// directly instead.
 fn missing_standby(probe: &DatabaseProbe, leader: &str, slot: &ReplicationSlot) -> Option<Finding> {
     let name = &slot.name;
     (probe.servers.len() == 1 && slot.is_physical && !slot.is_active).then(|| {
@@ -138,8 +141,9 @@ fn missing_standby(probe: &DatabaseProbe, leader: &str, slot: &ReplicationSlot) 
     })
 }
 
-/// Reports a slot that retains too much log. With a monitor, Patroni manages the physical slots and
-/// limits their log, and the disk has its own finding.
+/// Reports a replication slot that retains too much log. Physical slots are skipped on a server
+/// that has Holdfast's monitor: Patroni manages them there and limits their log, and a full disk
+/// has its own finding.
 fn retained_log(leader: &ServerProbe, vitals: &Vitals, slot: &ReplicationSlot) -> Option<Finding> {
     let is_managed = leader.monitor_report.is_some() && slot.is_physical;
     let holder = Holder::Slot {

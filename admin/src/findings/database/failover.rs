@@ -23,8 +23,9 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
     if let Some(server) = probe.single_site() {
         return Some(single_site(server));
     }
-    // Once the other region has been removed from the cluster's plan, the servers have no names
-    // that the takeover setting could match.
+    // A takeover may still be in force although `single_site` found no server. That happens after
+    // the other region was removed from the cluster: the servers then have no names that the
+    // takeover's setting could match.
     let leader = probe
         .servers
         .iter()
@@ -52,7 +53,9 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
 
     if let Some((working, members)) = online.iter().filter_map(|it| etcd_members(it)).max() {
         is_possible = 2 * working > members;
-        // A full disk stops etcd too, and has its own finding. Its server may be among the offline ones.
+        // Don't report missing etcd members that other findings explain: offline servers and full
+        // disks. A full disk's server may also be offline, so take the larger count and not the
+        // sum.
         let explained = offline.max(disks::count_full(probe));
         if !is_possible || working + explained < members {
             causes.push(format!("etcd has {working} of its {members} members"));

@@ -1,13 +1,14 @@
-//! Decides whether PostgreSQL can run without the servers on machines that are about to stop. The
-//! check that an operator runs before stopping a storage node uses this. An *obstacle* refuses the
-//! stop, and a warning does not.
+//! Decides whether PostgreSQL can run without the servers on machines that are about to stop. This
+//! is part of the check that an operator runs before stopping a storage node. An *obstacle* refuses
+//! the stop, and a warning does not.
 //!
-//! A stop is refused only if the other servers would be enough once they are healthy. If they would
-//! never be enough, waiting does not help, and the operator gets a warning instead.
+//! If the remaining servers are not enough now but would be once they are healthy, the stop is
+//! refused so that the operator waits. If they would never be enough, waiting does not help, and
+//! the operator gets a warning instead.
 //!
-//! A stop is also refused if the machine's server can't be checked, as after a changed password. If
-//! a member of etcd is down while all servers run, the monitors can't name it, and the stop of
-//! every database machine is refused.
+//! A stop is also refused if the machine's server can't be checked, as after a changed password.
+//! The monitor on each machine reports how many members of etcd work, but not which. So if one is
+//! down while all servers run, the stop of every database machine is refused.
 
 use std::collections::BTreeSet;
 
@@ -168,8 +169,10 @@ impl Servers<'_> {
         settings.fold(usize::from(self.probe.needs_standby), usize::max)
     }
 
-    /// Returns whether `server` can confirm commits after the stop. A new leader would have its own
-    /// setting. A standby's connection name is known only if the configuration gives it.
+    /// Returns whether `server` may confirm commits after the stop, according to the leader's
+    /// `synchronous_standby_names`. It gets the benefit of the doubt in two cases. If the leader
+    /// stops too, the new leader's setting is unknown. If the configuration gives the server no
+    /// name, it can't be looked up in that setting.
     fn is_synchronous(&self, server: &ServerProbe) -> bool {
         let mut leaders = self.remaining.iter().filter(|it| is_leader(it));
         is_leader(server)

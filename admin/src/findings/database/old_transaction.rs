@@ -8,7 +8,8 @@ use crate::findings::facts::Facts;
 
 /// Age at which an open transaction is reported. It is longer than most backups take.
 const LIMIT_MS: u64 = 3_600_000;
-/// The limit in later transactions, for a session whose start time PostgreSQL hides.
+/// The same limit as a number of later transactions. It applies if PostgreSQL hides the session's
+/// start time from Holdfast.
 const LIMIT_TRANSACTIONS: u64 = 1_000_000;
 
 pub(crate) fn finding(facts: &Facts) -> Option<Finding> {

@@ -12,8 +12,8 @@ use holdfast_metadata::recovery::row_journal::RegionJournal;
 
 use crate::findings::facts::Facts;
 
-/// Maximum age of the recovery point. A database failover or a change of workers delays the journal
-/// by less.
+/// Maximum age of the recovery point. It is longer than the delay that a database failover or a
+/// change of workers causes.
 const LIMIT_MS: u64 = 30_000;
 
 const NEXT_STEP: &str = "`holdfast admin worker list` in that region shows the progress or the error of the worker \

@@ -26,7 +26,8 @@ pub(crate) struct Losses {
     /// See [`Metadata::incomplete_restore_points`].
     incomplete: BTreeSet<(String, String)>,
     hold: Option<Hold>,
-    /// A node with used drives, if the database is empty.
+    /// If the database is empty: a storage node whose drives have held data, which shows that the
+    /// store is not new.
     used_node: Option<String>,
 }
 
@@ -53,6 +54,7 @@ impl Facts {
     }
 }
 
+/// Adds the findings about lost rows to `findings`, and corrects the advice of the others.
 pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     let Ok(losses) = facts.records.as_ref().map(|it| &it.losses) else {
         return;

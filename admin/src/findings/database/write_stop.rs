@@ -28,8 +28,9 @@ pub(crate) fn write_stop(probe: &DatabaseProbe) -> Option<&'static str> {
     }
 }
 
-/// Returns the sampled reason why writes are stopped. Any client may query readiness, so `sample`
-/// limits the connections that this opens.
+/// Returns the reason why writes are stopped, from a cached probe. Any client may query readiness,
+/// so without the cache in `sample`, clients could make this open any number of database
+/// connections.
 pub(crate) async fn sampled_write_stop(
     sample: &Sampled<Option<&'static str>>,
     metadata: &Metadata,

@@ -24,12 +24,12 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     processes.iter().filter_map(of_process).collect()
 }
 
-/// Returns whether the machine of an offline node is known to be running. That is so if one process
-/// reaches the node while another is cut off from it, or if a live process on the node's own
-/// machine can't reach it.
+/// Returns whether a node that looks offline is on a machine that is known to be running. That is
+/// so if one process reaches the node while another is cut off from it. It is also so if a process
+/// on the node's own machine sends heartbeats but can't reach the node.
 pub(crate) fn is_running_unreached(facts: &Facts, node: &str) -> bool {
-    /// Maximum age of a heartbeat. It is less than the time after which a process reports that it
-    /// is cut off.
+    /// Maximum age of a heartbeat. A process reports being cut off only after a longer time than
+    /// this, so a heartbeat that reached the node can't date from before the node's failure.
     const RECENT_MS: u64 = 10_000;
     let rows = facts.records.iter().flat_map(|it| &it.processes);
     let rows = rows.filter(|it| it.seen_ms_ago <= RECENT_MS);

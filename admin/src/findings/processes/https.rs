@@ -66,6 +66,7 @@ fn expiring(facts: &Facts, processes: &[&ClusterProcess]) -> Option<Finding> {
     ))
 }
 
+/// Reports the gateways that serve plain HTTP while others serve HTTPS.
 fn plain(processes: &[&ClusterProcess]) -> Option<Finding> {
     let gateways = processes
         .iter()
@@ -84,6 +85,7 @@ fn plain(processes: &[&ClusterProcess]) -> Option<Finding> {
     })
 }
 
+/// Reports the processes that could not fetch or save the latest certificate.
 fn outdated(processes: &[&ClusterProcess]) -> Option<Finding> {
     let failures = processes.iter().filter_map(|it| {
         let cause = it.https.as_ref()?.failure.as_ref()?;

@@ -55,8 +55,9 @@ impl Validity {
         }
     }
 
-    /// Returns the severity of the remaining validity. Renewal is due in the last third of the
-    /// lifetime, so a short-lived certificate is reported only in the last sixth.
+    /// Returns the severity if the certificate expires soon. The warning begins `warning_days`
+    /// before the expiry, but not before the last sixth of the lifetime. Renewal is due only in the
+    /// last third, so a short-lived certificate would otherwise be reported all the time.
     fn severity(self, warning_days: u64) -> Option<Severity> {
         let warning = (warning_days * DAY).min(self.lifetime_seconds / 6);
         match self.seconds_left {

@@ -64,8 +64,9 @@ pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Adjusts `readiness` to the observed failures. The status must not claim that requests work while
-/// they fail in `region`, nor that they fail while other gateways serve them.
+/// Corrects `readiness` with the findings about failing requests. The status must not say that
+/// requests work while they fail at all gateways of `region`. If only some gateways fail, that is
+/// added as a reason, and the store still counts as ready.
 pub(crate) fn observed(
     mut readiness: Readiness,
     findings: &[Finding],
@@ -225,8 +226,8 @@ fn address(facts: &Facts, reporters: &[Reporter<'_>], region: &Region) -> Option
         .iter()
         .filter_map(|(name, it)| Some((*name, it.address.as_ref()?)));
     let failures: Vec<_> = failures.collect();
-    // Compare the counts, because the machine that holds the address may reach it when no other
-    // machine does.
+    // The finding is critical unless most gateways reach the address. One that reaches it proves
+    // little: the machine that holds the address may reach it when no other machine does.
     let reaching = reporters.iter().filter(|it| it.1.reaches_address).count();
     let (severity, risk) = match failures.len() >= reaching {
         true => (Critical, "Clients of that address can't reach the store."),
@@ -274,7 +275,8 @@ fn describe(
         listed(&places.collect::<Vec<_>>()),
         commonest.error
     );
-    // Reports that were fetched during a database outage have no cause.
+    // A report that was fetched directly from a gateway during a database outage has an error but
+    // no detailed cause. Use another report's cause then.
     match all().find(|it| !it.cause.is_empty()) {
         _ if !commonest.cause.is_empty() => text += &format!(" ({})", commonest.cause),
         Some(other) => text += &format!("; also: {} ({})", other.error, other.cause),

@@ -42,8 +42,8 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn alert_webhook(facts: &Facts) -> Option<Finding> {
-    /// Maximum age of a reported failure. Retries are more frequent, so an older failure belongs to
-    /// a webhook that is no longer configured.
+    /// Maximum age of a reported failure. A failing post is retried more often than this, so an
+    /// older failure must belong to a webhook that is no longer configured.
     const RECENT_MS: u64 = 20 * 60 * 1000;
     let failure = facts.records.as_ref().ok()?.alert_failure.as_ref()?;
     (facts.now_ms.abs_diff(failure.at_ms) < RECENT_MS).then(|| {
@@ -111,8 +111,8 @@ fn slow_database(facts: &Facts) -> Option<Finding> {
     }))
 }
 
-/// Returns the failure that each online process has reported. This process's `own` failure is used
-/// only if no heartbeat has reported a failure.
+/// Returns the failure that each online process has reported, by the process's name. If no
+/// heartbeat reports one, returns this process's `own` failure, under the name `None`.
 fn failures<'f, F>(
     facts: &'f Facts,
     own: Option<&'f F>,
@@ -143,8 +143,8 @@ fn described(facts: &Facts, process: Option<&str>) -> String {
 }
 
 fn key_service(process: &str, cause: &str) -> Finding {
-    // The cause of a failed request begins with the KMS key. Any other cause comes from the
-    // periodic check of Vault.
+    // A message that begins with "key " is about one KMS key that a request needed. Any other
+    // message comes from the periodic check of Vault.
     if !cause.starts_with("key ") {
         return Finding::new(
             Warning,

@@ -13,8 +13,9 @@ use holdfast_types::Region;
 use crate::findings::facts::Facts;
 use crate::findings::text::listed;
 
-/// Puts the finding about unreadable objects first, replacing the census's count of blobs. Adds
-/// findings for reduced redundancy in other regions.
+/// Adds the results of the count over all regions to `findings`. Its finding about unreadable
+/// objects goes first, and replaces the census's finding about unreadable blobs. It also adds
+/// findings about reduced redundancy in other regions.
 pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     let Some(counted) = facts.availability() else {
         return;

@@ -51,9 +51,12 @@ pub(crate) fn amend_advice(facts: &Facts, findings: &mut [Finding]) {
                 let on_drive = facts.old_copies_on(drive);
                 old_bytes += on_drive.bytes;
                 is_partial |= on_drive.is_partial;
-                // A full drive's free bytes are its reserve.
+                // The remaining bytes of a full drive are its reserve, which can't be used for
+                // objects.
                 let free_bytes = if drive.is_full() { 0 } else { drive.free_bytes };
-                // The count stops after a few thousand fragments, which is far below a tenth of a large drive.
+                // A partial count is assumed to be enough. The count stops after a few thousand
+                // fragments, which is far below a tenth of a large drive, so it could never show
+                // that.
                 is_enough &= on_drive.is_partial || free_bytes + on_drive.bytes >= wanted_bytes;
             }
         }

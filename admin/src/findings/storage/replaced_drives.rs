@@ -1,5 +1,5 @@
-//! Findings about offline drives whose data has been rebuilt elsewhere. They only await their
-//! removal, so no rule counts them as failures.
+//! Findings about offline drives whose data has been rebuilt elsewhere. Such drives only await
+//! their removal, so they are hidden from the other findings, which would report them as failures.
 
 use holdfast_admin_api::findings::Severity::Info;
 use holdfast_admin_api::findings::{Code, Finding, Subject};
@@ -8,8 +8,8 @@ use holdfast_types::Drive;
 use crate::findings::facts::Facts;
 
 impl Facts {
-    /// Moves replaced drives from `drives` to the records. The drives of an offline node stay, as
-    /// part of that node's failure.
+    /// Moves the offline drives that hold no data any more from `drives` to `records.replaced`. The
+    /// drives of an offline node stay, because they are part of that node's failure.
     pub(crate) fn without_replaced_drives(mut self) -> Self {
         if let Ok(records) = &mut self.records {
             let is_replaced = |drive: &mut Drive| {

@@ -1,10 +1,10 @@
-//! `GET /healthz?balancer`: a gateway leaves its load balancer while another gateway of its region
-//! can serve more kinds of requests.
+//! `GET /healthz?balancer`, the health check for load balancers. A gateway fails it, and so
+//! *leaves* its balancer, while another gateway of its region can serve more kinds of requests.
 //!
 //! Each gateway publishes a *rank* in this response: a number from 0 (it can't read) to 4 (it can
 //! write, and read all objects). A gateway below the best rank queries its peers' ranks directly,
-//! because the database may be what it can't reach. The queries run in the background, so a check
-//! never waits.
+//! because its own problem may be that it can't reach the database. The queries run in the
+//! background, so a check never waits.
 //!
 //! **At least one gateway always stays.** A gateway first withdraws its own rank, and leaves only
 //! if it then still finds a higher rank. The last gateway to withdraw therefore finds none, and
@@ -13,8 +13,8 @@
 //! A gateway that no balancer checks publishes no rank. Neither does a gateway older than 0.12.0,
 //! which ignores the parameter and always passes.
 //!
-//! A gateway also fails the check while its clock is ten minutes from that of most gateways and
-//! workers. Without such a majority, none does.
+//! A gateway also fails the check while its clock differs by ten minutes from that of most gateways
+//! and workers. If no majority agrees on the time, no gateway fails for that reason.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -160,15 +160,18 @@ impl GatewayFront {
     /// Computes this gateway's rank. Gateways of different releases compare these numbers, so their
     /// order must not change.
     async fn rank(&self) -> u8 {
-        // A missing standby delays all gateways alike, so it must not move clients between them.
+        // Use `writable`, which ignores a missing standby. That delays the commits of all gateways
+        // alike, so it is no reason to move clients between them.
         let (readiness, layout) = self.readiness_and_layout(self.metadata.writable()).await;
         let is_offline = |drive: &Drive| self.drives.is_on_offline_node(drive.id);
         let reads_all = is_within_parity(&self.drives.drives(), is_offline, layout);
-        // Readiness allows time for a failover, but the rank does not: if a peer has a leader,
-        // there is no failover to wait for.
+        // Readiness tolerates a missing database leader for the duration of a failover. The rank
+        // does not: it matters only if a peer ranks higher, and if a peer has a leader, no failover
+        // is under way.
         let has_leader = self.metadata.has_leader();
         match readiness.reads && (has_leader || self.metadata.serves_local_reads()) {
-            // With a wrong clock, the gateway serves only clients that adopt its time.
+            // With a wrong clock, the gateway refuses the signatures of all clients except those
+            // that adjust to its time.
             true if self.facts.requests.has_wrong_clock.load(Ordering::Relaxed) => 1,
             true => 1 + u8::from(reads_all) + 2 * u8::from(readiness.writes && has_leader),
             false => 0,
@@ -227,9 +230,9 @@ async fn rank_of(https: &Https, address: &str) -> Option<u8> {
     view_of::<HealthView>(response).await?.rank
 }
 
-/// Returns whether evenly spread objects can be read without the offline nodes. A gateway must not
-/// leave for an outage that the parity covers, or the few gateways that don't see that outage would
-/// get all the load.
+/// Returns whether evenly spread objects can be read without the offline nodes. If so, the outage
+/// must not lower the rank. Otherwise most gateways could leave the balancer, and the few that
+/// still reach those nodes would get all the load.
 fn is_within_parity(drives: &[Drive], is_offline: impl Fn(&Drive) -> bool, layout: Layout) -> bool {
     let mut zones: BTreeMap<&str, BTreeMap<&str, bool>> = BTreeMap::new();
     for drive in drives {
@@ -255,7 +258,8 @@ const PEERS_INTERVAL: Duration = Duration::from_secs(15);
 /// How long after its last check a balancer is assumed to use this gateway: twice the check
 /// interval of cloud load balancers.
 const IN_USE_FOR: Duration = Duration::from_secs(60);
-/// Maximum number of peers to query. It limits the requests while a failure affects all gateways.
+/// Maximum number of peers to query. When a failure affects all gateways, each would otherwise
+/// query all the others.
 const MAX_PEERS: usize = 8;
 
 #[cfg(test)]

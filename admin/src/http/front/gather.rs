@@ -101,15 +101,16 @@ impl GatewayFront {
         let own = [self.id, self.worker.as_ref().map(|it| it.id)];
         let rows = self.metadata.processes().await?;
         let mut others = without_replaced(&rows);
-        // Traffic includes gateways without heartbeats, because their errors are what an operator
-        // looks for. A trace does not wait for them.
+        // For the traffic view, also query gateways whose heartbeats have stopped, because an
+        // operator is looking for their errors. Traces and searches skip such processes, so that
+        // they don't wait for them.
         others.retain(|it| {
             roles.contains(&it.process.role)
                 && (it.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS || roles == GATEWAYS)
                 && !own.contains(&Some(it.process.id))
         });
-        // Don't contact a process last seen before this one started: a restored database lists the
-        // addresses of another cluster.
+        // Don't contact a process whose last heartbeat predates this process. After a restore into
+        // another cluster, such rows have the addresses of the original cluster.
         let running_ms = self.facts.began.elapsed().as_millis() as u64;
         let (recent, old): (Vec<_>, Vec<_>) = others
             .into_iter()

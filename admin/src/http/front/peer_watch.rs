@@ -32,7 +32,8 @@ use crate::status::sampled::QUERY_LIMIT;
 /// The query of `/healthz` that returns a [`PeerReport`]. It needs no signature, because checking a
 /// signature needs the database.
 pub(super) const REPORT_QUERY: &str = "report=peer";
-/// Maximum number of reports to fetch. It limits the requests while a failure affects all gateways.
+/// Maximum number of reports to fetch. When a failure affects all gateways, each would otherwise
+/// query all the others.
 const MAX_FETCHED: usize = 16;
 
 #[derive(Serialize, Deserialize)]

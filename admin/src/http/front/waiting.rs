@@ -39,7 +39,8 @@ impl AdminService for WaitingFront {
         let id = id.unwrap_or_else(RequestId::generate);
         let (head, _) = request.into_parts();
         let response = match head.uri.path() {
-            // The S3 port is still closed, so for a balancer this gateway has not started.
+            // The S3 port is still closed, so fail the load balancer's check. The plain liveness
+            // check passes.
             GetHealth::PATH => health_response(&HealthView {
                 healthy: !has_parameter(&head, "balancer"),
                 rank: None,

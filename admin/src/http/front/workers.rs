@@ -1,6 +1,9 @@
-//! Completes the list of background workers. A *lease* is the right to run a background task, which
-//! one process holds at a time. Only that process knows the worker's state, and the others list it
-//! as `standby`. So a gateway queries the lease holders too.
+//! Completes the list of background tasks (`holdfast admin worker list`) with data from other
+//! processes.
+//!
+//! A *lease* is the right to run a task, which one process holds at a time. Only that process knows
+//! the task's state, and the others list it as `standby`. So a gateway queries the lease holders
+//! too.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -18,7 +21,8 @@ use crate::http::response::json;
 use crate::http::route::Reply;
 
 impl GatewayFront {
-    /// Completes one process's `response` to the request `head`. A worker whose holder does not respond stays `standby`.
+    /// Takes one process's `response` to the request `head`, and replaces each `standby` task with
+    /// its state at the lease holder. A task whose holder does not respond stays `standby`.
     pub(super) async fn with_leased_workers(
         &self,
         head: &Parts,

@@ -123,8 +123,8 @@ impl Backups {
         Ok(())
     }
 
-    /// Removes the manifests of expired or forgotten backups whose objects are deleted, and copies
-    /// the other manifests to drives that lack them.
+    /// Removes the manifests of backups whose record has expired or was removed, and whose object
+    /// is deleted. Copies the other manifests to drives that lack them.
     ///
     /// A manifest is kept if its state can't be determined. All manifests are kept while a restore
     /// waits for its confirmation, because restored metadata does not know about later backups.

@@ -11,7 +11,8 @@ use tokio::task::spawn_blocking;
 use super::keeper::Backups;
 use crate::maintenance::orders::CommandError;
 
-/// Serializes the final renames, so that only the first of several concurrent backups gets a name.
+/// Serializes the final renames. If concurrent backups have the same target, the first succeeds and
+/// the others fail instead of overwriting it.
 static RENAMING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Checks that `file` is an absolute path and does not exist yet.
@@ -40,8 +41,8 @@ impl Backups {
     ) -> Result<u64, CommandError> {
         let failed =
             |error: io::Error| CommandError::Failed(format!("{}: {error}", target.display()));
-        // The name includes the id because a backup continues after its command is interrupted, so
-        // a retry may write concurrently.
+        // The temporary name includes the backup's id. A backup continues after its command is
+        // interrupted, so a retry may be writing at the same time.
         let partial = target.with_added_extension(format!("{}.partial", backup.id));
         let path = target.to_owned();
         let new = spawn_blocking(move || NewFile::create(&path, partial, 0o600)).await;

@@ -1,5 +1,5 @@
-//! Takes the metadata backups that an operator requests. A backup is an image of the metadata, in
-//! one of two places:
+//! Takes the metadata backups that an operator requests. A backup is an *image* (a full copy) of
+//! the metadata, in one of two places:
 //!
 //! - A file on this machine, which gets its name only when it is complete and durable.
 //! - A bucket of this store. A manifest on every drive then locates it if the metadata is lost.
@@ -90,7 +90,8 @@ impl Backups {
         })
     }
 
-    /// Forgets a backup, so that the data it pinned can be deleted.
+    /// Removes a backup's record. Deleted data that was kept only for that backup can then be
+    /// freed.
     pub(super) async fn forget(&self, id: Uuid) -> Result<(), CommandError> {
         self.metadata
             .forget_backup(id)
@@ -100,7 +101,9 @@ impl Backups {
         Ok(())
     }
 
-    /// Like [`Metadata::confirm_discarding`], but requires a comparison with the drives.
+    /// Confirms a restore like [`Metadata::confirm_discarding`], but only if a verification has
+    /// compared the drives with the metadata since. Returns the restore points that this discards,
+    /// or `None` if no restore is pending.
     pub(super) async fn confirm(
         &self,
         named: &[String],
@@ -176,8 +179,8 @@ impl Backups {
     /// Refuses a bucket that a limited key can read, because a backup contains the secrets of all
     /// keys.
     async fn refuse_readable_bucket(&self, bucket: &str) -> Result<(), CommandError> {
-        // Only root keys are checked. The gateway refuses backups to every other principal, and
-        // older gateways know only these keys.
+        // Only keys that belong to no user need this check. Gateways never let a user's key read a
+        // backup, and gateways of older releases have no users.
         let keys = self.metadata.keys().await.map_err(command_error)?;
         for key in keys.iter().filter(|key| key.has_root_owner()) {
             // A policy that can't be parsed allows nothing.

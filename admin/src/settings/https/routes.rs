@@ -37,7 +37,8 @@ fn servers(catalog: &Catalog, mut rows: Vec<ProcessHeartbeat>) -> Vec<HttpsServe
         it.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS
             && (is_https || it.process.role == ProcessRole::Gateway)
     });
-    // The name ends with the host, which distinguishes listeners on loopback.
+    // A process's name ends with its host. The host tells apart processes on different machines
+    // that listen on the same loopback address.
     let listener = |it: &ProcessHeartbeat| {
         let host = it.process.name.rsplit(' ').next().map(str::to_owned);
         (it.process.admin_address.clone(), host)
@@ -83,8 +84,9 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
         .chain(https.tls().and_then(|it| it.served()?.set_ms))
         .map(|ms| ms + 1)
         .fold(now_ms, u64::max);
-    // The cluster's own certificates cover every machine's address, which few other certificates
-    // do, so replacing them may drop names.
+    // A certificate that the cluster issued itself lists every machine's address, and an operator's
+    // certificate rarely does. So a self-issued certificate may be replaced by one with fewer
+    // names, even without `--drop-names`.
     let served = https.tls.as_ref().and_then(Tls::served);
     let may_drop_names = new.drop_names || served.is_some_and(|it| it.renews_itself());
     for server in servers(catalog, rows) {

@@ -106,7 +106,9 @@ impl AdminService for Sharing {
         if head.uri.path() != PATH {
             return self.service.respond(Request::from_parts(head, body)).await;
         }
-        // A gateway forwards any client's request under its own peer certificate, and always with this header.
+        // A gateway uses its own peer certificate when it forwards a client's request, so the
+        // certificate does not prove that a peer is asking. Forwarded requests always have this
+        // header.
         let is_peer = !head.headers.contains_key(FORWARDED) && self.peers.admit(&head).is_ok();
         match self.tls.replacement().filter(|_| is_peer) {
             Some(replacement) => Response::new(Body::from(encode(&replacement))),
@@ -121,5 +123,5 @@ impl AdminService for Sharing {
 const PATH: &str = "/peer/v1/https";
 const INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// Maximum number of processes to try, which limits the delay of a start.
+/// Maximum number of processes to try, so that unreachable ones don't delay startup for long.
 const MAX_SOURCES: usize = 3;

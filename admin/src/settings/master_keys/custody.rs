@@ -34,14 +34,15 @@ use super::survey::{Coverage, ShareScan, merge};
 #[derive(Clone, Default)]
 pub(super) struct StoreState {
     pub(super) shape: StoreShape,
-    /// The store's drives that may be online.
+    /// The store's drives that may be online. New shares are written to these drives.
     pub(super) holders: Vec<ShareDrive>,
     /// Drives that the metadata does not know, such as after a restore. They are read but never
     /// written.
     pub(super) strangers: Vec<ShareDrive>,
     /// The master keys that the metadata lists, with the blobs and secrets that each protects.
     pub(super) known: Vec<MasterKeyUse>,
-    /// Whether older releases, which need the key files, are locked out.
+    /// Whether the upgrade is finished, so that no older release can open the store. Older releases
+    /// can't read shares, so the key files must stay until then.
     pub(super) is_upgraded: bool,
     pub(super) now_ms: u64,
 }
@@ -51,11 +52,12 @@ pub(super) struct StoreState {
 pub(super) struct KeyStorage {
     pub(super) cluster: ClusterId,
     pub(super) file: PathBuf,
-    /// Set for the data folder of `server`, which stays on a drive's disk even while that drive is offline.
+    /// Whether the key file is inside one of the drive folders of `holdfast server`. The file then
+    /// counts as being on a drive's disk, even while that drive is offline.
     pub(super) is_file_beside_drive: bool,
     /// The ids of the environment's keys.
     pub(super) supplied: BTreeSet<String>,
-    /// All keys that the environment does not supply, newest first.
+    /// The *kept* keys, newest first: all keys that the environment does not supply.
     pub(super) keys: Vec<MasterKey>,
 }
 
@@ -77,8 +79,9 @@ impl KeyStorage {
         let scan = ShareScan::take(self.cluster, &all);
         let known = |key: &MasterKey| store.use_of(key.id().as_str());
         let is_retired = |key: &MasterKey| known(key).is_some_and(|it| it.retired);
-        // A retired key is taken only from the file, where it serves an old backup, or from the set
-        // that it was then added to.
+        // Accept a retired key only from the key file, where an operator may have put it to read an
+        // old backup, or from the newest readable set, to which a pass then added it. In older
+        // sets, a retired key is a leftover.
         let mut found = vec![file::read(&self.file)?];
         let mut unfinished = Vec::new();
         for set in &scan.sets {
@@ -138,7 +141,8 @@ impl Pass<'_> {
     }
 
     /// Ensures that the drives hold a set with all keys. Returns the set if it survives the
-    /// promised loss. A weaker set is generated only if `may_fall_short`.
+    /// promised loss. If too few drives work for that, it returns `None`, but with `may_fall_short`
+    /// it still writes a set to those that work.
     pub(super) fn share(&self, may_fall_short: bool) -> Option<SetHeader> {
         let mut holders = self.store.holders.clone();
         holders.retain(|it| self.scan.drives.contains_key(&it.id));
@@ -169,7 +173,8 @@ impl Pass<'_> {
         let on_one_disk = self.scan.most_on_one_disk(&drives);
         SetHeader {
             cluster: self.storage.cluster,
-            // Using the clock orders this set after any set on offline drives.
+            // The generation is at least the current time, so that this set is also newer than any
+            // set on offline drives.
             generation: newest.saturating_add(1).max(self.store.now_ms),
             id: uuid::Uuid::now_v7(),
             threshold: self.plan.threshold(drives.len(), on_one_disk),
@@ -179,8 +184,9 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns an existing set that is as good as `wanted`. A set with additional drives no longer
-    /// fits once a new set `is_enough`.
+    /// Returns an existing set that makes writing `wanted` unnecessary. `is_enough` says whether
+    /// `wanted` survives the promised loss. If it does, a set that also has shares on other drives
+    /// does not match, and will be replaced.
     fn matching_set(&self, wanted: &SetHeader, is_enough: bool) -> Option<&SetHeader> {
         let mut sets = self.scan.sets.iter().filter(|it| it.keys.is_some());
         let found = sets.find(|set| {
@@ -207,8 +213,8 @@ impl Pass<'_> {
         results
     }
 
-    /// Erases the shares and copies that `current`, the result of [`Pass::share`], replaces, and
-    /// updates the key file.
+    /// Erases the shares and key file copies that the set `current` makes obsolete, and updates the
+    /// key file. `current` is the result of [`Pass::share`].
     pub(super) fn finish(&self, current: Option<&SetHeader>) -> Result<(), MasterKeysError> {
         let (storage, file) = (&*self.storage, &self.storage.file);
         let is_safe = current.is_some() || storage.keys.is_empty();
@@ -281,8 +287,9 @@ impl Pass<'_> {
         });
     }
 
-    /// Returns whether a share or copy of this key can be erased without loss. A key that was given
-    /// up as lost may still protect objects.
+    /// Returns whether an old share or copy of this key can be erased: the key is kept or supplied,
+    /// or it is retired and unused. Being retired is not enough, because a key that was given up as
+    /// lost may still encrypt objects.
     fn is_covered(&self, key: &str) -> bool {
         let known = self.store.use_of(key);
         self.storage.has(key) || known.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
@@ -305,8 +312,8 @@ impl Pass<'_> {
         (!is_elsewhere).then_some(disk)
     }
 
-    /// Returns whether the key file would let a drive's disk reveal the keys. On a disk that
-    /// already has enough shares, the file makes no difference.
+    /// Returns whether the key file is on the same disk as a drive, so that this disk reveals the
+    /// keys. Returns false if the disk has enough shares to reveal them even without the file.
     fn is_file_on_drive(&self) -> bool {
         let online = self.online();
         let threshold = self.new_header(online.clone()).threshold;

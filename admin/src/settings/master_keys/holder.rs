@@ -21,8 +21,9 @@ use super::share::Share;
 const FOLDER: &str = "keys";
 /// A drive's folder may be inside a Git repository, where `git add --all` would take enough shares to rebuild the keys.
 const GIT_IGNORE: &str = ".gitignore";
+/// The file in a drive's folder that contains the drive's id.
 const IDENTITY: &str = "holdfast-drive";
-/// `server` up to release 0.23 kept a copy of the key file on each drive.
+/// The name of the key file's copy, which `holdfast server` kept on each drive up to release 0.23.
 const COPY: &str = "master-keys";
 /// Maximum size of a share file: enough for 255 drives and 5,000 keys.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -108,6 +109,8 @@ impl ShareDrive {
         self.on_volume(move |_| file::erase(&copy))
     }
 
+    /// Runs `job` on the drive's folder with a timeout, after checking that the folder still holds
+    /// this drive.
     fn on_volume<T: Send + 'static>(
         &self,
         job: impl FnOnce(&dyn Volume) -> io::Result<T> + Send + 'static,
@@ -154,6 +157,7 @@ fn sync_folders(volume: &dyn Volume) -> io::Result<()> {
     volume.sync_folder("")
 }
 
+/// Treats an error of this `kind` as success.
 fn allow<T: Default>(result: io::Result<T>, kind: ErrorKind) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == kind => Ok(T::default()),

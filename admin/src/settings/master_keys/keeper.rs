@@ -81,8 +81,8 @@ impl MasterKeys {
         })
     }
 
-    /// Adopts the wrapping key that the cluster has agreed on, and records the keys that this
-    /// process lacks.
+    /// Switches to the key that the cluster has chosen for wrapping new data keys, and records the
+    /// keys in use that this process lacks.
     pub fn follow(&self, in_use: MasterKeysInUse) {
         let before = self.keyring.wrapping().ok();
         self.keyring.wrap_by(in_use.wraps);
@@ -204,6 +204,7 @@ impl MasterKeys {
         Ok(())
     }
 
+    /// Deletes a retired key from the key file and, on a single server, from the shares.
     async fn forget(
         &self,
         server: &dyn ShapeSource,

@@ -1,9 +1,14 @@
 //! Chooses the threshold for splitting the master keys into secret shares, one per drive. The
-//! *threshold* is the number of shares needed to rebuild the keys.
+//! *threshold* is the number of shares needed to rebuild the keys. With a threshold of 1, every
+//! share is a full copy of the keys.
 //!
-//! The threshold is one more than the number of drive losses that the storage policies promise to
-//! survive, so drives that fail together reveal nothing. It is lower if the remaining drives could
-//! not rebuild the keys otherwise. It is 1 only if a full copy of an object can be on every drive.
+//! The keys must survive as many drive losses as the objects do. If that number is M, the threshold
+//! is M + 1, so that M drives that are discarded together do not reveal the keys. The threshold is
+//! lower if fewer than M + 1 drives would remain after M losses. It is 1 only if every drive can
+//! hold a full copy of an object, because any one drive must then be readable alone.
+//!
+//! A *layout* says how an object is stored: in K data and M parity fragments, of which any K are
+//! enough to read it. Full copies are the case K = 1.
 
 use holdfast_macros::boxed;
 use holdfast_metadata::{Metadata, MetadataError};
@@ -12,39 +17,48 @@ use holdfast_types::Layout;
 
 use super::share::SetHeader;
 
-/// The drives and layouts that determine which losses the keys must survive.
+/// The store's drive counts and layouts, which determine how many drive losses the keys must
+/// survive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoreShape {
     /// Number of drives in the store, online or not.
     pub(super) drives: usize,
     /// Number of drives that have been offline so long that repair treats them as lost.
     pub(super) lost: usize,
+    /// The layouts that the keys must protect, from [`promised_layouts`].
     pub(super) layouts: Vec<Layout>,
-    /// The highest parity of the stored objects; `None` until they are counted.
+    /// The highest M of any stored object. `None` until the background count of objects has
+    /// finished.
     pub(super) stored_parity: Option<usize>,
 }
 
-/// A running server. Each pass reads the server's shape again once it holds the lock.
+/// Provides the [`StoreShape`] of a running server. An update of the shares calls it after taking
+/// the lock on key changes, so that the update does not use an outdated shape.
 #[boxed]
 pub(crate) trait ShapeSource: Sync {
     /// Returns the store's current shape and its readable drives.
     async fn shape_for_keys(&self) -> Result<(StoreShape, Vec<FoundDrive>), MetadataError>;
 }
 
-/// The requirements of a [`StoreShape`] for the shares.
+/// What the shares must achieve for a given [`StoreShape`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SharePlan {
+    /// Number of drive losses that the keys must survive.
     pub(super) may_lose: usize,
     /// Whether a single drive must be enough to rebuild the keys.
     pub(super) needs_single_drive: bool,
 }
 
 impl SharePlan {
+    /// Computes the plan. `newest` describes the newest shares on the drives, if there are any.
     pub(super) fn new(shape: &StoreShape, newest: Option<&SetHeader>) -> Self {
         let stored = (shape.stored_parity).unwrap_or(newest.map_or(0, |it| it.may_lose));
-        // The K of stored objects is not known, and a guess must not put a whole key on a drive.
+        // The K of the stored objects is not known. Guessing K = 1 could lower the threshold to 1
+        // and put the complete keys on every drive. So assume K = 2, unless the newest shares
+        // already have a threshold of 1.
         let stored_k = newest.map_or(2, |it| it.threshold.min(2));
-        // Most objects with one copy outlive any one drive, so their keys must too.
+        // Treat M = 0 as M = 1. Without parity, a lost drive destroys only the objects that were on
+        // it. The keys must survive that loss, so that the other objects stay readable.
         let layouts = (shape.layouts.iter()).map(|it| (it.k().into(), it.m().max(1).into()));
         let layouts: Vec<(usize, usize)> = layouts.chain([(stored_k, stored)]).collect();
         let survives = |(k, m): &(usize, usize)| shape.drives.saturating_sub(*k).min(*m);
@@ -55,10 +69,13 @@ impl SharePlan {
         }
     }
 
-    /// Returns the threshold for `holders` drives, of which up to `on_one_disk` share a disk.
+    /// Returns the threshold for shares on `holders` drives. Several drives can be folders on one
+    /// physical disk, and `on_one_disk` is the largest such group.
     ///
-    /// The threshold hides the keys from that disk only if the keys survive the loss of the disk
-    /// plus the promised loss. The disk may be the system disk and no longer hold objects.
+    /// The threshold is raised above `on_one_disk`, so that this disk alone does not reveal the
+    /// keys. That is done only if enough shares would remain after losing the disk and `may_lose`
+    /// more drives. Both losses count because the disk may no longer hold any objects, for example
+    /// if it is the system disk. The objects would then survive both.
     pub(super) fn threshold(self, holders: usize, on_one_disk: usize) -> usize {
         let max = holders.saturating_sub(self.may_lose);
         let above_a_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= max);
@@ -71,12 +88,13 @@ impl SharePlan {
     }
 }
 
-/// Returns the layouts of the policies, plus that of the weakest stored object if no policy has
-/// that layout any more.
+/// Returns the layouts that the keys must protect: those of the storage policies, and `weakest` if
+/// no policy uses it any more. `weakest` is the layout of the least protected stored object.
 ///
-/// The layouts for small objects, which are copies with the same parity, are left out. Those
-/// objects would outlast the others in a store that lacks drives, but that is not promised, and
-/// matching it would put a whole key on each drive.
+/// A policy's layout for small objects is left out. It stores full copies with the same M, so a
+/// small object can stay readable from one drive when the large objects are already lost. The store
+/// does not promise that. To keep the keys readable in that case too, every drive would need a
+/// complete copy of them.
 pub(super) async fn promised_layouts(
     metadata: &Metadata,
     mut weakest: Option<Layout>,

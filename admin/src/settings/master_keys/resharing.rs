@@ -60,8 +60,9 @@ impl Admin {
                 census: self.stored_layouts(),
             });
             if trigger != last || Instant::now() >= due {
-                // A start with missing drives or a full disk leaves the upgrade unfinished, and the
-                // old key files can't be erased until it is finished.
+                // The upgrade to this release stays unfinished if the server started with missing
+                // drives or a full disk. Retry it here, because the old key files can't be erased
+                // before it is finished.
                 let is_upgraded = self.metadata.finish_upgrade().await.unwrap_or(false);
                 let is_done = self.reshare_keys().await && is_upgraded;
                 (last, due) = (
@@ -92,7 +93,8 @@ impl Admin {
         (census.as_ref()).map(|it| (it.weakest.map(|it| it.1), it.most_parity))
     }
 
-    /// Amends the reported protection if the master keys survive fewer losses than the data.
+    /// Lowers the reported number of survivable drive losses if the master keys survive fewer than
+    /// the data. Also adds a warning if a single disk reveals the keys.
     pub(crate) fn with_key_promise(&self, mut promise: ProtectionView) -> ProtectionView {
         let online = self.drives.drives().into_iter();
         let online = BTreeSet::from_iter(online.filter(|it| it.state.readable()).map(|it| it.id));

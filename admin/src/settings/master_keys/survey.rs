@@ -23,7 +23,7 @@ pub(super) struct ShareScan {
 
 pub(super) struct Set {
     pub(super) header: SetHeader,
-    /// The drives that have their own share.
+    /// The drives that have an undamaged share that was generated for them.
     pub(super) intact: BTreeSet<DriveId>,
     /// The rebuilt keys, or `None` if too few shares were found.
     pub(super) keys: Option<Vec<MasterKey>>,
@@ -57,8 +57,9 @@ impl ShareScan {
         Self { drives, sets }
     }
 
-    /// Returns whether all drives of a set have responded and too few of them have a share, even a
-    /// damaged one. A crash leaves such a set.
+    /// Returns whether a set can never be rebuilt: all its drives have responded, and fewer than
+    /// the threshold have its share file, even counting damaged files. A crash while writing a set
+    /// leaves it in this state.
     pub(super) fn is_useless(&self, set: &SetHeader) -> bool {
         let name = set.file_name();
         let holding = self.drives.values().filter(|it| it.names.contains(&name));
@@ -116,6 +117,7 @@ pub(super) struct Coverage {
     pub(super) is_revealed: bool,
 }
 
+/// A set of shares or the copies of a key file: any `threshold` of `drives` can rebuild `keys`.
 struct Source {
     keys: Vec<String>,
     threshold: usize,

@@ -1,9 +1,10 @@
 //! Decides whether a dead gateway or worker has a successor, in which case the status does not
 //! report it as offline. Its heartbeat row stays in the metadata for a day in either case.
 //!
-//! A successor has the dead process's admin address or data folder, or is new to the cluster, like
-//! a pod with an empty volume. A new process replaces only one dead process. Another process that
-//! merely restarts replaces none.
+//! A successor is a process with the dead one's admin address or data folder. It can also be a
+//! *newcomer*, which first joined the cluster after the death, like a pod with an empty volume.
+//! Each newcomer replaces only one dead process. An existing process that merely restarts is no
+//! newcomer.
 
 use std::cmp::Reverse;
 
@@ -40,8 +41,8 @@ pub(crate) fn without_replaced(rows: &[ProcessHeartbeat]) -> Vec<&ProcessHeartbe
     remaining
 }
 
-/// Returns whether `new` is a later start of `old`, judging by the address: two processes can't
-/// have the same listener at the same time.
+/// Returns whether `new` replaces `old`, judging by the address: two processes can't listen on the
+/// same address at the same time.
 pub(super) fn replaces(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
     // The name is `process PID on HOST`.
     let host = |it: &ProcessHeartbeat| it.process.name.rsplit(' ').next().map(str::to_owned);
@@ -53,8 +54,8 @@ pub(super) fn replaces(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
         && (!is_loopback || host(new) == host(old))
 }
 
-/// Returns whether `new` is a restart of `old`, judging by the data folder. Cloned machines have
-/// the same folder id, so the start time is checked too.
+/// Returns whether `new` is a restart of `old`, judging by the id of their data folders. Cloned
+/// machines have the same id, so `new` must also have started after `old` died.
 fn is_restart(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
     let start_ms_ago = folder(new).map(|it| it.held_ms.saturating_add(new.seen_ms_ago));
     have_one_folder(new, old) && follows(new, start_ms_ago, old)

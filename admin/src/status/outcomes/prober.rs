@@ -20,7 +20,8 @@ use uuid::Uuid;
 
 use super::RequestHealth;
 
-/// Timeout of a probe step. An overloaded gateway refuses clients before its queues are this long.
+/// Timeout of a probe step. Overload alone does not reach it, because a gateway refuses requests
+/// before they would wait this long.
 const LIMIT: Duration = Duration::from_secs(15);
 /// Number of probes per round after a failure. A balancer may send only some connections to a
 /// broken server, so single probes would mostly succeed and end the streak.

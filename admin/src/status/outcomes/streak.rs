@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use holdfast_gateway::outcomes::Tally;
 use holdfast_metadata::cluster::RequestFailure;
 
-/// Minimum share of failed requests. Below it, all three attempts of an SDK fail in less than one
-/// of 8,000 operations.
+/// Minimum percentage of failed requests that counts as failing. An SDK makes three attempts, so
+/// below 5% fewer than one operation in 8,000 fails for its caller.
 const MIN_PERCENT: u64 = 5;
-/// Minimum number of failures, because a process that was frozen sees one long failure when it
-/// resumes.
+/// Minimum number of failures. A single long failure is not enough, because a process that was
+/// frozen sees one when it resumes.
 const MIN_FAILURES: u64 = 3;
 
 /// The results since failures began.
@@ -26,12 +26,13 @@ pub(super) struct Streak {
 }
 
 impl Streak {
-    /// Adds the results of one round. Without requests, a streak ends after a whole window.
+    /// Adds the results of one round. If no requests arrive, a streak ends a whole window after its
+    /// last failure.
     pub(super) fn add(&mut self, round: Tally, time: Range<Instant>, window: Duration) {
         let (is_bad, has_successes) = (round.failed_percent() >= MIN_PERCENT, round.succeeded > 0);
         self.tally.add(round);
-        // Reset the streak, or the successes of a long streak with few failures would hide a later
-        // outage.
+        // Start over once the overall failure rate is low. Otherwise the accumulated successes
+        // would dilute the failures of a later outage.
         if self.tally.failed_percent() < MIN_PERCENT {
             *self = Self::default();
         } else if is_bad {
@@ -43,8 +44,8 @@ impl Streak {
         }
     }
 
-    /// Ends the streak at a moment when requests succeed. Some requests succeed during an outage
-    /// too, so the last failure must not be recent.
+    /// Ends the streak, given that requests have just succeeded. Some requests succeed during an
+    /// outage too, so it ends only if none has failed for a quarter of the window.
     pub(super) fn end_if_recovered(&mut self, now: Instant, window: Duration) {
         self.end_after(now, window / 4);
     }

@@ -2,8 +2,9 @@
 //! unreadable blobs for the bounded count in the parent module. A *blob* is the stored bytes of one
 //! PUT or part.
 //!
-//! A dead region has millions of blobs with a copy elsewhere, and a few without. No index separates them, so this reads
-//! all their placements in the background. Each count then checks the blobs that were found.
+//! A dead region may have millions of blobs with a copy elsewhere, and a few without. No index
+//! separates the two kinds, so the search reads the placements of all of them. Each later count
+//! then rechecks only the blobs that the search found.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -113,7 +114,8 @@ async fn pass(
                 it.blobs.extend(found.keys().take(space).copied());
             });
             blobs.extend(found.into_keys());
-            // Throttle the search, because the database also serves the clients of the dead region.
+            // Pause for as long as the page took, because the database is also serving clients, now
+            // including those of the dead region.
             sleep(began.elapsed()).await;
         }
     }

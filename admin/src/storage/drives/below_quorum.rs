@@ -2,8 +2,9 @@
 //! can be committed. The *journal* is the copy of the metadata on the drives, and every commit must
 //! reach a quorum of them first.
 //!
-//! The offline drives may be running as a separate store. Only the operator can therefore end this
-//! state, by declaring a drive dead with `drive replace` or `drive remove --lost`.
+//! The store can't simply continue on the remaining drives: the offline ones may be running
+//! elsewhere, and the two halves would diverge. So only the operator can end this state, by
+//! declaring a drive dead with `drive replace` or `drive remove --lost`.
 
 use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, DriveId};
@@ -33,9 +34,10 @@ impl DriveSet {
         )))
     }
 
-    /// Opens the replacement of `old` and moves the journal to it before recording it, because
-    /// nothing can be committed until then. After a crash in between, the new folder has no
-    /// fragments and can be used again.
+    /// Adds the drive `new` in place of `old` while the journal is stopped. The usual order is to
+    /// record a drive and then open it, but nothing can be recorded until the journal has moved to
+    /// the new drive. After a crash in between, the new folder has no fragments and can be used
+    /// again.
     pub(super) async fn open_then_record(
         &self,
         new: &Drive,

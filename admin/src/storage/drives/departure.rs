@@ -64,8 +64,8 @@ impl Departure {
     pub(super) fn check_drain(&self) -> Result<(), CommandError> {
         for policy in &self.policies {
             let mut policy = policy.clone();
-            // Ignore protection that this region can't give anyway, such as that of a policy meant
-            // for another region.
+            // If this region could not meet the policy's protection against node or zone loss even
+            // before, require only separate drives. The policy may be meant for another region.
             if !self.could_write(&policy) {
                 policy.protect = FailureDomain::Drive;
             }
@@ -109,9 +109,9 @@ impl Departure {
         Ok(())
     }
 
-    /// Checks a removal or replacement. It is permanent, so writes must work once the remaining
-    /// drives are healthy. Dead drives leave the same way, so other failures and pending repairs do
-    /// not block it.
+    /// Checks a removal or replacement. It is permanent, so writes must be possible on the
+    /// remaining drives. Those drives are assumed to be healthy: dead drives are removed this way
+    /// too, and one failure must not block the removal of another.
     pub(super) fn check_removal(&self) -> Result<(), CommandError> {
         let after: Vec<Drive> = self.staying.iter().map(as_if_well).collect();
         let policies = self.policies.iter();

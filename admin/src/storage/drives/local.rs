@@ -44,8 +44,8 @@ pub struct LocalDrives {
     pub node: String,
     /// The data folder. A drive's folder must not contain it.
     pub data: PathBuf,
-    /// Links a new drive from the data folder, so that a start finds it even if the metadata does
-    /// not know it. Blocks on disk I/O.
+    /// Creates a link to a new drive in the data folder, so that the server finds the drive at
+    /// startup even if the metadata does not know it. Blocks on disk I/O.
     pub link: fn(&Path, &FoundDrive),
     /// The token that cancels each drive's scrub.
     pub scrubs: Mutex<HashMap<DriveId, CancellationToken>>,
@@ -138,7 +138,7 @@ impl DriveHost for LocalDrives {
         self.start_scrub(drive.id);
         let (link, data, id, path) = (self.link, self.data.clone(), config.id, config.path);
         let linked = tokio::task::spawn_blocking(move || link(&data, &FoundDrive { id, path }));
-        // If this times out, the next start links the drive.
+        // If this times out, the link is created when the server next starts.
         let _in_time = tokio::time::timeout(LINK_WAIT, linked).await;
         Ok(())
     }
@@ -179,7 +179,7 @@ impl DriveHost for LocalDrives {
 
 /// Timeout for formatting a folder as a drive.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for linking a new drive, because another drive may hang.
+/// Timeout for creating that link, so that a hanging disk does not block the command.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 
 fn command_error(error: NewDriveError) -> CommandError {

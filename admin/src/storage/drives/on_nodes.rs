@@ -177,7 +177,8 @@ impl DriveHost for NodeDrives {
         self.reload().await;
     }
 
-    /// Nodes store backup manifests for other processes, and no other small files.
+    /// Returns the nodes' stores for backup manifests (*slips*). Nodes store no other small files
+    /// for other processes.
     fn file_stores(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         match folder {
             FileStoreFolder::Backups => self.store.slips(),

@@ -65,7 +65,8 @@ impl Worker for RetireDrives {
         "retire-drives"
     }
 
-    /// Returns true, because one process manages each drive.
+    /// Returns true, because each region has its own drives. This has no effect at present, because
+    /// the worker takes no lease.
     fn is_regional(&self) -> bool {
         true
     }

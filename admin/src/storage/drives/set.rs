@@ -77,9 +77,10 @@ impl DriveSet {
         })
     }
 
-    /// Moves a drive to another pool. The drive must be empty, because its fragments would put
-    /// their blobs into the new pool. A write that has already chosen the drive may still leave a
-    /// fragment there, which the worker `spread` moves.
+    /// Changes a drive's class, which moves it to another *pool* (the drives of one class in a
+    /// region). The drive must be empty, or the blobs with fragments on it would span two pools. A
+    /// write that has already chosen the drive may still leave a fragment there, which the worker
+    /// `spread` moves.
     pub(crate) async fn set_class(
         &self,
         id: DriveId,
@@ -142,8 +143,9 @@ impl DriveSet {
         };
         check().await?;
         self.set_duties(drives, DriveDuty::Draining).await?;
-        // Check again, because another worker may have accepted a drain meanwhile. The later check
-        // sees both drains.
+        // Check again, because another worker may have started a different drain meanwhile.
+        // Whichever worker checks last sees both drains, and undoes its own if they don't fit
+        // together.
         let checked = check().await;
         if checked.is_err() {
             self.set_duties(&in_use, DriveDuty::InUse).await?;
@@ -208,8 +210,9 @@ impl DriveSet {
         })
     }
 
-    /// Returns the drive that the same command recorded before a crash, if any. That drive is in
-    /// the dead drive's folder, or empty.
+    /// Returns the new drive if an earlier run of the same command recorded it and then crashed. A
+    /// drive counts as such if it matches the request, and is either in the dead drive's folder or
+    /// still empty.
     async fn interrupted_replacement(
         &self,
         old: &DriveRecord,
@@ -269,8 +272,9 @@ impl DriveSet {
             if self.stopped_journal().is_some() && !self.state(drive).readable() {
                 self.continue_without(drive).await?;
             }
-            // A drain moves only the fragments that the database knows, and a restore point may
-            // need others. A dead drive is of no use to a restore point.
+            // Keep the drive while a restore point exists. The drain moved only the fragments that
+            // the current database knows, and the restore point may need others on this drive. That
+            // does not apply to a dead drive, which can't be read anyway.
             if self.state(drive).readable() {
                 let resource = format!("drive {drive}");
                 self.metadata
@@ -362,7 +366,8 @@ impl DriveSet {
         replaced_id: Option<DriveId>,
     ) -> Result<Drive, CommandError> {
         let records = self.metadata.drive_records().await.map_err(failed)?;
-        // A replaced drive that is offline no longer claims its folder, whatever is mounted there.
+        // An offline drive that was replaced does not keep its folder reserved, so a new drive may
+        // use that folder.
         let is_leaving = |drive: &Drive| {
             let mut records = records.iter();
             let record = records.find(|record| record.id == drive.id);

@@ -20,7 +20,7 @@ pub(crate) enum Move {
 }
 
 /// Returns the drives in `reported` that are recorded on another node and may be reassigned to the
-/// node that shows them.
+/// node that reports them.
 ///
 /// # Errors
 /// `Conflict` if a drive belongs to another region, is a copy, or may be a copy.
@@ -47,7 +47,8 @@ pub(crate) async fn moved_drives(
                 drive.region
             )));
         }
-        // A node of the cluster still lists a disk that was pulled out of it.
+        // Skip a drive that is recorded on this node. Also skip an unreadable drive of a node that
+        // is already a member: that node only still lists a disk that was pulled out of it.
         if owner == node || !drive.state.readable() && member(store, node).is_some() {
             continue;
         }

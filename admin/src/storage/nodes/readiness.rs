@@ -3,8 +3,9 @@
 //! [`super::safety`]). The node's readiness probe returns that, so a rolling restart waits for
 //! repair. The worker also lets a new volume replace the drive that was at its mount point.
 //!
-//! Nodes request both services in their self-descriptions, so other clusters incur no cost. In any
-//! cluster, after a restore, the worker also adopts the drives that were added since the backup.
+//! Both services run only for nodes that ask for them in their status, so clusters outside
+//! Kubernetes incur no cost. In any cluster, after a restore, the worker also adopts the drives
+//! that were added since the backup.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -68,7 +69,8 @@ impl NodeReadiness {
     }
 
     async fn adopt_drives(&self, store: &RemoteStore) -> Result<(), WorkError> {
-        // A `drive add` may be about to record its drive.
+        // Skip this round while the drives are being changed. A drive that `drive add` has
+        // formatted but not yet recorded would look like one to adopt.
         let Ok(_guard) = self.nodes.upkeep.drives.changing.try_lock() else {
             return Ok(());
         };
@@ -77,10 +79,11 @@ impl NodeReadiness {
     }
 
     /// Replaces a node's missing drives, and completes a replacement that was interrupted after the
-    /// new drive was recorded. Returns the refusals.
+    /// new drive was recorded. Returns the reasons for the replacements that were refused.
     ///
-    /// An unmounted disk looks like a new volume. A drive is therefore replaced only if no blob
-    /// needs it, and a drive that returns takes its place again.
+    /// The mount point of an unmounted disk looks like a new, empty volume. So a drive is replaced
+    /// only if every blob can be read without it. If the old disk returns, it becomes the drive at
+    /// that mount point again.
     async fn replace_missing(
         &self,
         node: &NodeView,

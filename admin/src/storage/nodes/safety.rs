@@ -10,9 +10,9 @@
 //! Both checks ignore blobs that are already lost, and copies in other regions.
 //!
 //! A node's drives count as available only once all gateways of the region reach it, some ten
-//! seconds after its start. An offline node may stop. No node may stop while a gateway reaches one
-//! that this worker does not. A missing drive keeps its node from being intact until the drive is
-//! replaced or removed.
+//! seconds after its start. A node that is already offline may stop. If a gateway reaches a node
+//! that this worker does not, the worker's view is unreliable, and no node may stop. A missing
+//! drive keeps its node from being intact until the drive is replaced or removed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -33,8 +33,9 @@ use crate::storage::placement::{can_write, shortfall};
 /// A gateway that has sent no heartbeat for this long is considered stopped.
 const GATEWAY_TIMEOUT_MS: u64 = 15_000;
 
-/// A gateway notices within this time that a node's former address is dead: two polls that time out. An earlier
-/// heartbeat may describe the node's previous start.
+/// The time that a gateway needs to notice that a node has stopped: two polls that time out. A
+/// heartbeat from less than this after the node's start may still describe the node's previous run,
+/// so it does not prove that the gateway reaches the node.
 const NOTICED_MS: u64 = 6000;
 
 /// A snapshot of the state of a region's drives.
@@ -137,7 +138,8 @@ impl Survey {
             }
         };
         each_set(metadata, SetFilter::Damaged, &mut add).await?;
-        // The fragments of a replaced drive are queued for repair only after a while.
+        // Also count the fragments on dead drives that were replaced. They are queued for repair
+        // only after a while, so the scan above misses them.
         let is_dead = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
         let dead = Vec::from_iter(self.leaving.iter().copied().filter(is_dead));
         if !dead.is_empty() {
@@ -151,8 +153,9 @@ impl Survey {
         Ok(blobs)
     }
 
-    /// Returns the nodes on which a set lacks a fragment. A missing fragment counts for the node of
-    /// its drive, or without a drive for each node that could take it.
+    /// Returns the nodes that are waiting for a fragment of this set to be rebuilt. A missing
+    /// fragment counts for the node of its drive. If it has no drive, it counts for each node that
+    /// could take it.
     fn nodes_lacking(&self, set: &PlacementSet) -> BTreeSet<&str> {
         let may_return = |id| self.offline.contains(&id) && !self.leaving.contains(&id);
         if set.spares(|id| self.is_readable(id) || may_return(id)) < 0 {

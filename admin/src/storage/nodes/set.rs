@@ -136,8 +136,9 @@ impl NodeSet {
                 found.node
             )));
         }
-        // Refuse a first node if the database may have been lost. It would admit clients, and its
-        // drives would be formatted for the wrong cluster.
+        // The database is empty, but another node's drives have been used, so the database may have
+        // been lost. Refuse this node. With it the empty store would start to serve clients, and
+        // its drives would be formatted for the wrong cluster.
         let used = self.metadata.used_node().await.map_err(failed)?;
         if let Some(used) = used.filter(|it| *it != found.node) {
             return Err(CommandError::Conflict(format!(
@@ -158,7 +159,7 @@ impl NodeSet {
                     address: other_address,
                 })
                 .await
-            // Both addresses may lead to one process.
+            // It is the same node if both addresses lead to one process.
             && same_name.session != found.session
         {
             return Err(CommandError::Conflict(format!(

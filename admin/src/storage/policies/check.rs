@@ -47,8 +47,8 @@ const ROT_PER_YEAR: f64 = 0.001;
 const SCRUB_DAYS: f64 = 14.0;
 /// Time until an offline drive counts as lost: the default of `drive_gone_seconds`.
 const DETECT_HOURS: f64 = 600.0 / 3600.0;
-/// Rebuild rate of a hard disk at the default pace while it serves clients: half of what
-/// `tests/perf/hard_disks.py` measures.
+/// The rate at which one hard disk supplies data for a rebuild, at the default pace and while it
+/// serves clients: half of what `tests/perf/hard_disks.py` measures.
 const HELPER_BYTES_PER_SECOND: f64 = 30e6;
 /// Rebuild rate of one worker with 10 Gbit/s, at the default pace.
 const NETWORK_BYTES_PER_SECOND: f64 = 625e6;

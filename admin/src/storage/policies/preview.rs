@@ -26,7 +26,8 @@ pub(super) async fn preview(
     admin: &Admin,
     call: &Call<api::PreviewStoragePolicy>,
 ) -> Reply<PolicyPreviewView> {
-    // Never force, because a layout that can't be placed would appear to lose nothing.
+    // Never skip the check that the layout fits on the drives. A layout that can't be placed would
+    // appear to lose nothing in any failure.
     let change = PolicyChange {
         force: false,
         ..call.body_or_default()?
@@ -75,7 +76,8 @@ fn layout_view(policy: &Policy, scheme: &Scheme, drives: &[Drive]) -> LayoutPrev
 fn worst_case(what_if: &WhatIf<'_>, domain: FailureDomain) -> WorstCaseView {
     let units = what_if.units().into_iter().filter(|it| it.kind == domain);
     let outcomes: Vec<_> = units.map(|unit| what_if.outcome(vec![unit])).collect();
-    // If there is only one node or zone, it is not among the units, and it holds every fragment.
+    // `units` omits a node or zone that is the only one. Losing it loses every fragment, so no
+    // outcomes means the worst case.
     WorstCaseView {
         domain,
         loses: outcomes.is_empty() || outcomes.iter().any(|it| it.loses),

@@ -45,9 +45,10 @@ pub struct KeyLocations {
 }
 
 impl MasterKeys {
-    /// Loads the keys at startup: those of the environment, the key `derived` from MinIO's, then
-    /// those of the file and the drives. Creates a key if there is none, unless offline drives may
-    /// complete the shares of a key. No key can wrap before [`MasterKeys::admit`].
+    /// Loads the keys at startup: those of the environment, the key `derived` from MinIO's key, and
+    /// then those of the file and the drives. If there is none, it creates one, unless offline
+    /// drives may hold the missing shares of an existing key. No key can wrap before
+    /// [`MasterKeys::admit`] has registered it.
     ///
     /// # Errors
     /// The reason why the keys can't be used, worded for the operator.
@@ -122,8 +123,8 @@ impl MasterKeys {
         Ok(this)
     }
 
-    /// Records the keys that may wrap, if the metadata does not know them yet. Later passes record
-    /// the other stored keys.
+    /// Registers in the metadata the keys that may wrap new data keys: those of the environment, or
+    /// else the newest. Later passes register the other stored keys.
     ///
     /// # Errors
     /// The metadata could not be read or changed.
@@ -152,7 +153,8 @@ impl MasterKeys {
             pass.storage.keys.push(new);
             match pass.share(true) {
                 Some(set) => pass.finish(Some(&set)),
-                // A later pass erases the file if it is on a drive.
+                // Too few drives took a share, so save the key in the file. If the file is on a
+                // drive's disk, a later pass erases it once the shares are written.
                 None => pass.write_file(Vec::new()),
             }
         });
@@ -214,8 +216,8 @@ impl MasterKeys {
         pass.await
     }
 
-    /// Updates the shares, and adopts the keys that returning drives have completed. Returns
-    /// whether the shares survive the promised loss.
+    /// Updates the shares, and loads any key that can be rebuilt now because drives have returned.
+    /// Returns whether the shares survive the promised loss.
     pub(crate) async fn reshare(&self, server: &dyn ShapeSource) -> Result<bool, MasterKeysError> {
         if self.is_in_cluster() {
             return Ok(true);
@@ -264,7 +266,8 @@ impl MasterKeys {
         Ok(ids.split_whitespace().map(str::to_owned).collect())
     }
 
-    /// Reserves a key that is about to be created for secrets, so that it encrypts no objects.
+    /// Records that a new key may encrypt only the secrets of access keys, and no objects. It is
+    /// called before the key is stored.
     async fn reserve(&self, id: &MasterKeyId) -> Result<(), MetadataError> {
         let mut ids = self.reserved().await?;
         ids.push(id.to_string());

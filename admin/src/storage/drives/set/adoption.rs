@@ -44,8 +44,8 @@ impl DriveSet {
         Ok(())
     }
 
-    /// While a restore waits for its confirmation, adopts the drives of `cluster` that its nodes show and that were never
-    /// recorded. Sends no request if `store` knows all drives.
+    /// While a restore waits for its confirmation, adopts the drives of `cluster` that its nodes
+    /// report and that the metadata has no record of. Sends no request if `store` knows all drives.
     ///
     /// # Errors
     /// The metadata could not be read or changed. The call can be repeated.
