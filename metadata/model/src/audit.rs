@@ -92,13 +92,14 @@ pub struct AuditEvent {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditPrincipal {
-    /// The sender's ARN. Absent for the bearer of a provider's token who has no session yet.
+    /// The sender's ARN. Absent if the sender has only an OpenID Connect token, and has not yet
+    /// exchanged it for a session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arn: Option<String>,
     /// The permanent key that a session was obtained with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_key: Option<String>,
-    /// The provider whose token a session was obtained with.
+    /// The OpenID Connect provider whose token a session was obtained with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
     /// The claim `sub` of that token.
@@ -109,7 +110,8 @@ pub struct AuditPrincipal {
     pub name: Option<String>,
 }
 
-/// The share link that a request used.
+/// The share link that a request used. A *share link* is a presigned URL that the console can
+/// revoke.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditShare {
     /// The link's id.

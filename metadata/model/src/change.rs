@@ -149,7 +149,9 @@ impl ChangeEvent {
             Self::Marker => "marker",
             Self::ExpireDelete => "expire_delete",
             Self::ExpireMarker => "expire_marker",
-            // A transition is recognised by the row's `storage_class`: see the schema.
+            // A transition is stored as `put_tags`, because the column's CHECK constraint could not
+            // be widened during a rolling upgrade. Readers recognise it by the row's
+            // `storage_class`.
             Self::PutTags | Self::Transition => "put_tags",
             Self::DeleteTags => "delete_tags",
             Self::PutRetention => "put_retention",

@@ -47,7 +47,8 @@ impl ImportPhase {
     }
 }
 
-/// The cause of a difference, ordered from most to least urgent.
+/// Why a key or setting differs between this store and the other one, ordered from most to least
+/// urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
@@ -55,13 +56,14 @@ pub enum DifferenceKind {
     Conflict,
     /// A comparison found the sides unequal.
     Mismatch,
-    /// The object exists only at the destination. No choice deletes it.
+    /// The object exists only at the destination. It is never deleted there, whichever [`Choice`]
+    /// the operator makes.
     OnlyThere,
     /// The item can't be transferred.
     LeftOut,
 }
 
-/// The state that an operator wants to keep.
+/// The operator's decision about a key or setting that differs between the two stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Choice {

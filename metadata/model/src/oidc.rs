@@ -34,6 +34,7 @@ pub struct OidcSettings {
     /// Whether claims that a token lacks are requested from the userinfo endpoint.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub userinfo: bool,
-    /// The ARNs of the policies of each group.
+    /// Maps each group in a person's `groups_claim` to the ARNs of the policies that its members
+    /// get.
     pub groups: BTreeMap<String, Vec<String>>,
 }

@@ -136,7 +136,7 @@ pub struct PolicyRule {
     pub class: Option<DriveClass>,
 }
 
-/// The use that prevents a policy from being deleted.
+/// The outcome of deleting a policy: whether anything still uses it, which prevents the deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyUse {
     /// The policy was unused, and has been deleted.

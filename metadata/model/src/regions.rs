@@ -40,7 +40,8 @@ pub enum Outage {
     Continue,
 }
 
-/// The limit at which counting lost versions stops, because every metrics scrape counts them.
+/// Lost versions are counted only up to this number. Every metrics scrape repeats the count, so it
+/// must stay cheap.
 pub const MAX_LOST_COUNTED: u64 = 10_000;
 
 /// A rule for copies on demand: when a region gets copies of a policy's objects, and how much space
@@ -58,7 +59,8 @@ pub struct DemandRule {
 impl DemandRule {
     /// The highest value of `reads`.
     pub const MAX_READS: u32 = 1000;
-    /// The value of `reads` that reserves the whole budget for pins.
+    /// The value of `reads` for which reads never trigger a copy. The whole budget is then left for
+    /// pins.
     pub const NEVER: u32 = 0;
 }
 

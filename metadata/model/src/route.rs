@@ -35,15 +35,16 @@ pub struct LinkRule {
     pub prefix: String,
     /// Objects that have all these tags.
     pub tags: BTreeMap<String, String>,
-    /// Delete markers from this time on are replicated. With `None`, none are. The time is set as
-    /// for `from_ms`.
+    /// Delete markers created from this time on are replicated. With `None`, none are. As for
+    /// `from_ms`, the time is assigned when the rule is stored.
     pub deletes_from_ms: Option<u64>,
     /// The storage class of replicas.
     pub class: Option<String>,
     /// The time objective, from `ReplicationTime`.
     pub objective_seconds: Option<u64>,
-    /// Only versions from this time on are replicated. Any value is replaced by the time at which
-    /// the rule is first stored.
+    /// Only versions written from this time on are replicated. With `None`, existing versions are
+    /// too. In a new rule the value is a placeholder. When the rule is stored, it gets the start
+    /// time of an earlier rule that covered its objects, or else the current time.
     pub from_ms: Option<u64>,
     /// Whether objects with SSE-KMS are skipped.
     pub skips_kms: bool,
@@ -56,8 +57,9 @@ pub struct LinkRule {
 }
 
 impl LinkRule {
-    /// Whether `tags` has one of the filter's tags in another letter case with another value. A
-    /// Deny sees both.
+    /// Whether the object's `tags` include a tag whose name equals one of the filter's, ignoring
+    /// case, but whose value differs. An example is `TEAM=b` for the filter `team=a`. Access
+    /// policies ignore the case of tag names, so a Deny statement could match that other value.
     pub fn is_contradicted_by(&self, tags: &BTreeMap<String, String>) -> bool {
         let folded = |name: &str| {
             name.chars()
@@ -84,7 +86,8 @@ impl LinkRule {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleAuthor {
-    /// A root key, or a federated user, whose permissions end with the session.
+    /// The account itself. This is recorded for a root key, and for a federated user, who has no
+    /// lasting identity because its permissions end with the session.
     Account,
     /// The user with this id.
     User(String),
@@ -99,7 +102,8 @@ pub struct RoutePlan {
     pub destination: Destination,
     /// The rules, highest priority first. Empty for the mirror of an import.
     pub rules: Vec<LinkRule>,
-    /// For a mirror: changes up to this sequence are older than the import, and are not sent.
+    /// For a mirror: changes up to this sequence number are older than the import, and are not
+    /// sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after_sequence: Option<u64>,
     /// The author of the rules. `None` for a mirror, and for rules that an older release saved
@@ -122,8 +126,9 @@ impl RoutePlan {
         !self.is_mirror() && self.enabled_rules().next().is_none()
     }
 
-    /// Whether the enabled rules equal the first ones of `stored`, ignoring their times. Storing a
-    /// plan can append rules.
+    /// Whether this plan resubmits `stored` unchanged: it has the same destination, and its enabled
+    /// rules equal the first enabled rules of `stored`, ignoring start times. `stored` may have
+    /// further rules, because storing a plan can append rules that preserve earlier start times.
     pub fn repeats(&self, stored: &Self) -> bool {
         let undated = |rule: &LinkRule| LinkRule {
             from_ms: rule.from_ms.and(Some(0)),
@@ -153,7 +158,9 @@ impl RoutePlan {
         key: &[u8],
         tags: &BTreeMap<String, String>,
     ) -> impl Iterator<Item = &'p LinkRule> {
-        // The author's permissions were checked only for the filter's tag values.
+        // A user's or role's permissions were checked only for the filter's tag values. Skip an
+        // object that also has such a tag in another letter case with another value, because a Deny
+        // on that value might forbid the author to read it.
         let is_of_user = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
         self.enabled_rules()
             .filter(move |it| it.selects(key, tags) && !(is_of_user && it.is_contradicted_by(tags)))

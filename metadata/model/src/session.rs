@@ -1,7 +1,7 @@
 //! Session tokens, which record the latest database position that a client has written or read.
 //!
-//! A token is not signed. A forged one can only make its own request slower, or as stale as
-//! `local`.
+//! A token is not signed. A forged one can only make its own request slower, or as stale as a read
+//! in the `local` mode.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,12 +29,13 @@ impl LogPosition {
 /// token that covers them all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionToken {
-    /// The position that a server must have reached. If it is `None` (unknown), only the leader
-    /// qualifies.
+    /// The position that a database server must have reached to serve this session's reads. If it
+    /// is `None` (unknown), only the leader qualifies.
     pub position: Option<LogPosition>,
-    /// The session may have seen transactions below this id on a standby. A commit becomes visible
-    /// on the leader later than on a standby, after the standby's confirmation arrives. 0 means
-    /// none, and `u64::MAX` means any.
+    /// The session may have seen transactions below this id on a standby. This matters because a
+    /// standby can show a commit before the leader does: the leader shows it only after the
+    /// standby's confirmation has arrived. 0 means that the session has seen none, and `u64::MAX`
+    /// that it may have seen any.
     pub xid_horizon: u64,
 }
 

@@ -23,8 +23,9 @@ pub struct DriveDependents {
     pub fragments: u64,
     /// Total size of those fragments.
     pub bytes: u64,
-    /// Number of blobs with a fragment on the drive, by how many more fragments they could lose
-    /// without it. A negative key means that they would be unreadable. Only readable drives count.
+    /// Counts the blobs that have a fragment on the drive. The key is the number of further
+    /// fragments that a blob could lose once this drive is gone. A negative key means that the blob
+    /// would be unreadable. Only fragments on readable drives count.
     pub blobs_by_spares: BTreeMap<i16, u64>,
 }
 
@@ -50,7 +51,8 @@ pub struct WebhookStatus {
     pub sent: u64,
     /// Number of failed delivery attempts.
     pub failed: u64,
-    /// Number of events that were set aside as dead letters.
+    /// Number of events that were set aside as *dead letters*, because the webhook kept refusing
+    /// them.
     pub parked: u64,
     /// Current number of dead letters, including those from earlier processes.
     pub dead_letters: u64,

@@ -200,10 +200,11 @@ pub struct Looked {
     /// Unplaced fragments that the metadata knows about, because they were removed or are being
     /// written or moved.
     pub known_unplaced: u64,
-    /// Unplaced fragments that are too new to classify.
+    /// Unplaced fragments that are so new that they may belong to a write in progress.
     pub young_unplaced: u64,
-    /// Unplaced fragments that await the reconciliation of restored metadata. Most belong to
-    /// objects that are newer than the backup.
+    /// Unplaced fragments that are kept because the metadata was restored from a backup, and the
+    /// operator has not yet confirmed the result. Most belong to objects that are newer than the
+    /// backup.
     #[serde(default)]
     pub unreconciled: u64,
     /// Rows of the change log.

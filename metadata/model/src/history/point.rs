@@ -83,11 +83,12 @@ impl fmt::Display for SnapshotName {
 pub enum Point {
     /// A snapshot.
     Snapshot(SnapshotName),
-    /// The newest cut (consistent state) in the history window that was confirmed by this time, in
-    /// seconds since 1970.
+    /// A point in time, in seconds since 1970. It selects the newest consistent state (*cut*) that
+    /// the bucket's history had recorded by then.
     Moment(u64),
-    /// The bucket's safe point in a region: the newest state of which the region has every object.
-    /// It advances every few seconds, so S3 clients can read it only through a named snapshot.
+    /// The bucket's safe point in a region: the newest state of the bucket for which that region
+    /// has the data of every object. It advances every few seconds, so S3 clients can read it only
+    /// after it is saved as a named snapshot.
     SafeIn(Region),
 }
 

@@ -21,7 +21,8 @@ pub struct HistorySettings {
     pub window_locked_until_ms: Option<u64>,
     /// The snapshot schedules, at most one per interval.
     pub schedules: Vec<Schedule>,
-    /// The size limit. New objects are rejected while this many bytes are held only by history.
+    /// The size limit. New objects are rejected while this many bytes belong only to past states,
+    /// and to no current object.
     pub max_bytes: Option<u64>,
     /// How long changes stay available in the bucket's change feed.
     pub feed_seconds: Option<u64>,
@@ -33,8 +34,8 @@ pub struct HistorySettings {
 pub struct Schedule {
     /// The interval.
     pub every_seconds: u64,
-    /// Number of snapshots to keep. Locked snapshots and each region's newest complete one are also
-    /// kept.
+    /// Number of snapshots to keep. Locked snapshots are kept in addition, and so is, for each of
+    /// `regions`, the newest snapshot that was fully copied there.
     pub keep: u32,
     /// How long each snapshot is locked.
     #[serde(default)]

@@ -14,7 +14,7 @@ pub struct Snapshot {
     /// The number of the snapshot's cut (a consistent state of the bucket). Later states have
     /// higher numbers.
     pub cut: u64,
-    /// When the cut was confirmed. The snapshot contains no write that began later.
+    /// When the snapshot's state was fixed. The snapshot contains no write that began later.
     pub taken_ms: u64,
     /// The time until which the snapshot can't be deleted.
     pub locked_until_ms: Option<u64>,
