@@ -183,8 +183,8 @@ fn allow(headers: &mut HeaderMap, rule: &CorsRule, matched: OriginMatch, origin:
     vary(headers);
 }
 
-/// Tells caches that the response depends on the request's origin and on the past state that it
-/// selects.
+/// Tells caches that the response depends on the request's CORS headers, and on `x-holdfast-as-of`,
+/// which selects a past state of the bucket.
 pub fn vary(headers: &mut HeaderMap) {
     let names =
         "Origin, Access-Control-Request-Headers, Access-Control-Request-Method, x-holdfast-as-of";

@@ -279,8 +279,9 @@ pub fn is_hoisted(name: &str) -> bool {
 }
 
 /// Returns whether an `x-amz-` query parameter is not treated as a header. That applies to the
-/// signature's parameters, and to the checksum of an empty body and its algorithm, which presigners
-/// add to every URL because they have no body.
+/// signature's parameters. It also applies to the checksum of an empty body and its algorithm:
+/// presigners have no body, so they add that checksum to every URL, and it would not match the real
+/// upload.
 fn is_not_hoisted(name: &str, value: &str) -> bool {
     const SIGNATURE_PARAMETERS: [&str; 8] = [
         "x-amz-algorithm",
@@ -349,7 +350,7 @@ const BY_NAME: &[(&str, Rule)] = &[
         Rule::Parsed,
     ),
     ("x-amz-mfa", Rule::Refuse),
-    // No object has annotations, so both directives are satisfied by any copy.
+    // Holdfast has no object annotations, so copying and excluding them have the same result.
     (
         "x-amz-object-annotation-directive",
         Rule::Canned {

@@ -16,9 +16,9 @@ use super::error::{ErrorCode, S3Error};
 
 /// A bucket name: 3 to 63 characters from `a-z`, `0-9`, `.` and `-`, by AWS's rules.
 ///
-/// In a request, it can also select a past state of the bucket. It then compares unequal to the
-/// plain name, but [`Self::as_str`] still returns the name of the real bucket. `Display` writes it
-/// as the client did.
+/// In a request, it can also select a past state of the bucket (a snapshot or a point in time). It
+/// then compares unequal to the plain name, but [`Self::as_str`] still returns the name of the real
+/// bucket. `Display` writes it as the client did.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketName {
     name: Arc<str>,
@@ -302,7 +302,8 @@ impl fmt::Display for PartNumber {
     }
 }
 
-/// Names the likely mistake in a prefix. Keys may contain any text, so the prefix is neither refused nor changed.
+/// Returns a warning if a key prefix looks like a mistake, such as a wildcard or a URL. Keys may
+/// contain any text, so the prefix is neither refused nor changed.
 pub fn prefix_warning(prefix: &str) -> Option<String> {
     let mistake = if prefix.contains('*') {
         format!("the * in {prefix:?} is no wildcard, and matches only a * in a key")

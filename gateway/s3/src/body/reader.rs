@@ -74,7 +74,7 @@ where
         trailer: None,
     };
     let mut reader = BodyReader::new(framing, payload, claims, DigestSlot::new(), raw)?;
-    // No piece is known to be the last one.
+    // Without a declared length the last piece can't be recognised, so none is withheld.
     reader.left = u64::MAX;
     if let Some(work) = &mut reader.work {
         work.decoder = Decoder::OpenEnded { len: 0 };

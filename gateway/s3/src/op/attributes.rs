@@ -165,7 +165,8 @@ impl Default for StorageClass {
     }
 }
 
-/// The owner of a bucket or an object, or the initiator of an upload. The default is the first account.
+/// The owner of a bucket or an object, or the initiator of an upload. The default is the *first
+/// account*, the one that every store has from its creation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
     /// An account's canonical id (64 hex digits), or the ARN of a user who began an upload.

@@ -25,7 +25,8 @@ pub type ByteStream = BoxStream<'static, Result<Bytes, S3Error>>;
 /// The decoded body of a PutObject or an UploadPart.
 pub struct ObjectBody {
     /// The declared length of the decoded body, without chunk framing. The stream yields exactly
-    /// this many bytes, or ends in an `Err`.
+    /// this many bytes, or ends in an `Err`. For a body without a declared length
+    /// (`streamed_body`), this is only an upper bound.
     pub len: u64,
     /// The bytes.
     pub stream: ByteStream,

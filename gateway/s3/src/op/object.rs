@@ -107,8 +107,9 @@ pub enum ChecksumMode {
 /// The `response-content-type` and similar parameters, which override response headers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResponseOverrides {
-    /// Whether the holder of a link may have chosen the content type. The response must then not
-    /// run scripts.
+    /// Whether the holder of a presigned URL may have chosen the content type, which Signature
+    /// Version 2 can allow (see `sigv2::may_have_forged_type`). The response must then not run
+    /// scripts.
     pub forbids_scripts: bool,
     /// Content-Type.
     pub content_type: Option<String>,
@@ -170,10 +171,10 @@ pub enum ReplicationStatus {
     Pending,
     /// All destinations have the object.
     Completed,
-    /// Some of the data was lost with a region, or replication over a link has set the object
-    /// aside.
+    /// Some of the data was lost with a region, or replication to another bucket has set the object
+    /// aside because it could not be sent.
     Failed,
-    /// The object is a replica that arrived over a link.
+    /// The object is a replica, written by replication from another bucket.
     Replica,
 }
 
@@ -269,8 +270,8 @@ impl DeleteObjectsInput {
     pub const MAX_OBJECTS: usize = 1000;
 }
 
-/// One object of DeleteObjects. An invalid version id causes an error entry for this object only,
-/// and does not affect the others.
+/// One object of DeleteObjects. A well-formed version id that the store can't have issued causes an
+/// error entry for this object only, and does not affect the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectToDelete {
     /// The key.

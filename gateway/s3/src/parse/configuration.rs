@@ -36,8 +36,9 @@ impl FromRequest for PutBucketPolicyInput {
     }
 }
 
-/// Removes the white space outside strings, or returns `None` for invalid JSON. A round trip through a parser would
-/// hide duplicate keys, which a policy must not have.
+/// Removes the white space outside strings, so that an indented policy may fit the size limit.
+/// Returns `None` for invalid JSON. It works on the text, because parsing and serializing would
+/// hide duplicate keys, which the policy parser must reject.
 fn compact(json: &str) -> Option<String> {
     serde_json::from_str::<serde::de::IgnoredAny>(policy_json(json)).ok()?;
     let (mut is_in_string, mut is_escaped) = (false, false);

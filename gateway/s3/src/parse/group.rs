@@ -10,7 +10,8 @@ const GROUP_PARAMETER: &str = "x-holdfast-group";
 
 impl FromRequest for CreateGroupInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
-        // Reject an id here, because the client could mistake a 200 for a successful commit.
+        // A request with an id was probably meant to commit that group. Reject it, because the
+        // client would mistake the 200 of a new group for a successful commit.
         if let Some(id) = request.parameter(GROUP_PARAMETER)? {
             let message = "To commit a group, POST ?x-holdfast-group-commit=ID.";
             return Err(S3Error::invalid_argument(message, GROUP_PARAMETER, id));

@@ -49,8 +49,9 @@ impl FromRequest for RenameObjectInput {
     }
 }
 
-/// Rejects rename headers on other operations, which would ignore them. A PUT without
-/// `?renameObject` would empty the destination.
+/// Rejects rename headers on other operations, which would ignore them. A rename that lacks
+/// `?renameObject` would run as a PutObject without a body, and replace the destination with an
+/// empty object.
 pub(super) fn refuse_headers(headers: &Headers) -> Result<(), S3Error> {
     for name in SOURCE_CONDITIONS.into_iter().chain([header::RENAME_SOURCE]) {
         if let Some(value) = headers.get(&name)? {
@@ -67,8 +68,8 @@ fn source(headers: &Headers, bucket: &BucketName) -> Result<ObjectKey, S3Error> 
     if text.contains("?versionId=") {
         return Err(invalid("Only the current version of a key can be renamed."));
     }
-    // `+` is not decoded as a space, because boto3 sends the source unencoded, and a key with a
-    // space may exist too.
+    // `+` is not decoded as a space. boto3 sends the source unencoded, so a request to rename `a+b`
+    // would otherwise rename the key `a b`.
     let path = decode_path(text.strip_prefix('/').unwrap_or(text))?;
     let key = match path.split_once('/') {
         Some((first, key)) if first == bucket.as_str() => key,

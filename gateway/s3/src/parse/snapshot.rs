@@ -15,7 +15,8 @@ const CHANGES: &str = "x-holdfast-changes";
 
 impl FromRequest for SnapshotInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
-        // Reject a commit mode, because the client would rely on a copy in another region.
+        // `x-holdfast-commit` asks to wait for copies in other regions, which these operations
+        // don't do. Reject it, so that the client does not rely on such a copy.
         if let Some(mode) = request.headers.get(&header::COMMIT)? {
             return Err(S3Error::header_not_implemented(
                 header::COMMIT.as_str(),

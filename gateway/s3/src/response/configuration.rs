@@ -12,8 +12,8 @@ use crate::op::{
 use crate::xml::acl::access_control_policy_document;
 use crate::xml::configuration::{empty, request_payment};
 
-/// These two limits keep the warnings below the 4 KiB that proxies allow for response headers by
-/// default.
+/// Maximum number of warning headers. With the limit on their length below, it keeps the warnings
+/// under the 4 KiB that proxies allow for response headers by default.
 const MAX_HEADERS: usize = 5;
 const MAX_HEADER_CHARS: usize = 400;
 

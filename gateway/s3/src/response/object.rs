@@ -129,7 +129,8 @@ fn content(headers: &mut HeaderMap, stored: &ContentHeaders, overrides: &Respons
     );
     put(EXPIRES, &overrides.expires, &stored.expires);
     if overrides.forbids_scripts {
-        // Not `sandbox`, under which browsers may refuse to show a PDF.
+        // Forbid scripts and forms individually. The `sandbox` directive would do that too, but
+        // browsers may then refuse to show a PDF.
         headers.put(
             CONTENT_SECURITY_POLICY,
             "script-src 'none'; form-action 'none'",

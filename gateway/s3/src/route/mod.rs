@@ -76,9 +76,9 @@ impl Route {
     }
 }
 
-/// Returns whether the operation creates, deletes or lists a bucket by its method alone. If the
-/// bucket were in the host name, the same request would address an object. ListObjectsV2 is
-/// excluded, because its query identifies it.
+/// Returns whether the operation creates, deletes or lists a bucket and is selected by its HTTP
+/// method alone. Such a request is ambiguous: `PUT /a` is CreateBucket in path style, but PutObject
+/// if the host name contains a bucket. ListObjectsV2 is excluded, because its query identifies it.
 pub const fn is_bare_bucket(kind: OperationKind) -> bool {
     matches!(
         kind,

@@ -34,7 +34,8 @@ const PARAMETERS: &[&str] = &[
     "versionid",
 ];
 
-/// Headers that boto3 repeats in the query of a Version 2 URL. Only the headers count.
+/// Headers that boto3 repeats in the query of a Signature Version 2 URL. The copies in the query
+/// are accepted and ignored.
 const REPEATED_BY_VERSION_2: [&str; 2] = ["content-md5", "content-type"];
 
 /// The parameters of a request that is signed by Signature Version 2.
@@ -71,16 +72,20 @@ pub(super) fn not_understood<'q>(
             || VERSION_2_PARAMETERS.contains(&lower.as_str())
             || (is_version_2 && REPEATED_BY_VERSION_2.contains(&lower.as_str()))
             || (is_presigned && is_hoisted(&lower))
-            // Operations are selected by names without a value. Web pages add names with values to
-            // bypass caches.
+            // A read may have unknown parameters with a value, which web pages add to bypass
+            // caches. These can't be unknown operations, which are selected by names without a
+            // value.
             || (is_read && !value.is_empty())
-            // Cache busters such as `icons.woff2?5f2c9be0` or `font.eot?iefix`. No operation's name
-            // has a digit, and SDKs sign their requests.
+            // A read of an object may also have a cache buster without a value, such as
+            // `icons.woff2?5f2c9be0` or `font.eot?iefix`. It can't be an unknown operation if it
+            // has a digit, because no operation's name has one. Nor can it if the request is
+            // unsigned, because SDKs sign their requests.
             || (is_read && level == Level::Object && (name.is_empty() || name.bytes().any(|b| b.is_ascii_digit()) || !is_signed(head)))
             || (matches!(name, "region" | "expires-seconds") && (query.has("x-holdfast-pin") || query.has("x-holdfast-pin-delete")))
             // MinIO's ListenBucketNotification, which gets a specific error after routing.
             || (is_read && lower == "suffix" && query.has("events"))
-            // An application's own parameter in an upload link. Version 2 would not sign it.
+            // An application may add its own parameter to a presigned upload URL. This is allowed
+            // only with Signature Version 4, because Version 2 would leave the parameter unsigned.
             || (is_version_4_link && is_upload && !value.is_empty() && !RESERVED_PREFIXES.iter().any(|it| lower.starts_with(it)))
     };
     let mut names = query.iter();

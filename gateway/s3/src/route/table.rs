@@ -381,8 +381,8 @@ pub const OPERATIONS: &[Entry] = &[
         &["metadataJournalTable"],
     ),
     entry("UpdateObjectEncryption", Put, Object, &["encryption"]),
-    // Holdfast's extensions. AbortGroup is not a DELETE, because a server that ignores the
-    // sub-resource would run DeleteBucket.
+    // Holdfast's extensions. AbortGroup is a POST and not a DELETE. Another S3 server would ignore
+    // the unknown sub-resource, and run a DELETE as DeleteBucket.
     entry("CreateGroup", Post, Bucket, &["x-holdfast-group"]),
     entry("GetGroup", Get, Bucket, &["x-holdfast-group"]),
     entry("CommitGroup", Post, Bucket, &["x-holdfast-group-commit"]),

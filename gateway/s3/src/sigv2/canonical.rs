@@ -177,11 +177,13 @@ fn parameters(query: &Query) -> Result<Vec<Parameter<'_>>, AuthError> {
     }
     parameters.sort_by_key(|parameter| parameter.name);
     // Values are signed unescaped, so `a=1%26versionId=2` and `a=1&versionId=2` have one signature.
-    // A link's holder could join two parameters, or split a quoted file name that contains an `&`.
+    // The holder of a URL could therefore join two parameters into one, or split a file name that
+    // contains an `&` into two parameters. Refuse a value that shows either: one that contains a
+    // signed parameter, or one that ends inside quotes and is followed by another parameter.
     let joined = parameters.iter().find(|it| hides_parameter(it.value));
     let mut followed = parameters.iter().rev().skip(1);
-    // A split of an unquoted file name can't be detected, so such a name must not be combined with
-    // `versionId`, which selects other content.
+    // If an unquoted file name was split, nothing shows it. So refuse such a name in a URL that
+    // also has `versionId`, which could have been split off it to read another version.
     let has_version = parameters
         .iter()
         .any(|it| it.name.eq_ignore_ascii_case("versionId"));
@@ -197,6 +199,7 @@ fn parameters(query: &Query) -> Result<Vec<Parameter<'_>>, AuthError> {
     Ok(parameters)
 }
 
+/// Returns whether `value` contains `&` followed by the name of a signed parameter.
 fn hides_parameter(value: &str) -> bool {
     let mut pairs = value.split('&').skip(1);
     pairs.any(|pair| is_signed_parameter(pair.split_once('=').map_or(pair, |(name, _)| name)))

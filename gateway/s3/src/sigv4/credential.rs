@@ -9,8 +9,9 @@ use holdfast_macros::boxed;
 /// The query parameter with the id of a share link: a presigned URL that the console can revoke.
 pub const SHARE_PARAMETER: &str = "x-holdfast-share";
 
-/// Derives the secret that signs the share link `id`. Releases that don't check for revoked links
-/// don't derive it either, so they refuse the link.
+/// Derives the secret that signs the share link `id`, from the secret of its creator's access key.
+/// The separate secret protects revocation: an older release, which would not check whether the
+/// link is revoked, can't verify its signature and so refuses it.
 pub fn share_secret(secret: &str, id: &str) -> String {
     format!("{secret}\nshare {id}")
 }

@@ -1,7 +1,9 @@
 //! Headers that proxies and CDNs drop, rewrite or add between the signer and the store.
 //!
-//! A signature also counts if it matches what the client must have sent. None of these headers changes what a request
-//! does, except `Content-Length`. That is restored only as 0, and only for a request without a chunked body.
+//! Such a change breaks the signature. So a signature is also accepted if it matches the headers as
+//! the client may have sent them. That is safe because none of these headers changes what a request
+//! does, except `Content-Length`. A missing `Content-Length` is therefore restored only as 0, and
+//! only for a request without a chunked body.
 
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -9,7 +11,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 /// CloudFront adds this to each request to its origin.
 pub(crate) const ADDED_BY_CDN: &str = "x-amz-cf-id";
 
-/// The headers that the client may have signed, beginning with those received. There are at most 18 variants.
+/// Returns the variants of the headers that the client may have signed, beginning with those
+/// received. There are at most 18.
 pub(super) fn as_sent(received: &HeaderMap, signed: &[String]) -> Vec<HeaderMap> {
     let is_signed = |name: &HeaderName| signed.iter().any(|it| it == name.as_str());
     let mut restored = received.clone();
@@ -49,7 +52,9 @@ fn add_variants(variants: &mut Vec<HeaderMap>, name: &HeaderName, values: &[Head
     }
 }
 
-/// The same host with and without a default port. Behind a proxy the client's scheme is unknown, so both ports count.
+/// Returns the other spellings of `host`: with a default port added, or with its default port
+/// removed. Behind a proxy the client's scheme is unknown, so both 80 and 443 count as default
+/// ports.
 fn equal_hosts(host: &str) -> Vec<HeaderValue> {
     const DEFAULT_PORTS: [&str; 2] = [":443", ":80"];
     let name = crate::address::without_port(host);

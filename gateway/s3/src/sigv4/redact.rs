@@ -1,7 +1,7 @@
 //! Removes secrets from the signed text that a `SignatureDoesNotMatch` error shows.
 //!
-//! The client chooses the signed headers, so it could name one that a proxy has added. Only the values of known
-//! headers are therefore shown.
+//! The client chooses which headers are signed. It could name a secret header that a proxy adds,
+//! and then read its value in the error. Only the values of known headers are therefore shown.
 
 use crate::head::is_hoisted;
 

@@ -29,7 +29,9 @@ pub fn claimed_token(head: &Parts) -> Option<String> {
     Some(String::from_utf8_lossy(token).into_owned())
 }
 
-/// Refuses a token that belongs to no session.
+/// Refuses a request whose token belongs to no valid session. `found` is the credential of the
+/// request's access key, if any. The error is `ExpiredToken` if the expiry time encoded in the
+/// token has passed, and otherwise `InvalidToken`.
 pub(super) fn check(
     token: Option<&str>,
     found: Option<&Credential>,

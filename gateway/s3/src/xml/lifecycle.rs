@@ -140,7 +140,8 @@ fn size(element: &mut Element, name: &str, least: u64) -> Result<Option<u64>, S3
     Ok(Some(size))
 }
 
-/// The expiration, if anything expires, and whether `ExpiredObjectDeleteMarker` is `false`.
+/// Reads an Expiration element. Returns the expiration, if anything expires, and whether
+/// `ExpiredObjectDeleteMarker` was given as `false`.
 fn expires(mut element: Element) -> Result<(Option<LifecycleExpiration>, bool), S3Error> {
     let days = days(&mut element, "Days", "Expiration")?;
     let date = date(&mut element)?;

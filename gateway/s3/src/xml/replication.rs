@@ -26,7 +26,8 @@ use crate::parse::{BodyUse, FromRequest, Request};
 const MAX_RULES: usize = 1000;
 const MAX_ID_LEN: usize = 255;
 const MAX_PREFIX_LEN: usize = 1024;
-/// Limits the destinations, because each has a queue and a receipt for every version.
+/// Maximum number of destination buckets. Each one costs a queue, and a row for every version that
+/// it has acknowledged.
 const MAX_DESTINATIONS: usize = 32;
 
 impl FromRequest for PutBucketReplicationInput {

@@ -53,7 +53,8 @@ pub fn get_bucket_location(output: &GetBucketLocationOutput) -> String {
 pub fn get_bucket_versioning(output: &GetBucketVersioningOutput) -> String {
     XmlWriter::document("VersioningConfiguration", |xml| {
         xml.leaf_if("Status", output.status.map(|status| status.as_str()));
-        // A client that has sent this value expects to read it back, and no other is accepted.
+        // MFA delete can't be enabled, so it is always `Disabled`. It is written because a client
+        // that has sent this value expects to read it back.
         xml.leaf_if("MfaDelete", output.status.map(|_| "Disabled"));
     })
 }

@@ -24,7 +24,8 @@ pub struct PutBucketPolicyInput {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketPolicyText(pub String);
 
-/// The parts of a stored policy, notification configuration or lifecycle rule that have no effect.
+/// Warnings for the client, each about a part of a bucket policy, notification configuration or
+/// lifecycle rule that was stored but has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyWarnings(pub Vec<String>);
 

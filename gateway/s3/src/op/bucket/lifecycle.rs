@@ -33,7 +33,8 @@ pub struct LifecycleRule {
     /// The expiration of current versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration: Option<LifecycleExpiration>,
-    /// The client sent `ExpiredObjectDeleteMarker=false`. That has no effect, but Terraform waits until it reads it back.
+    /// Whether the client sent `ExpiredObjectDeleteMarker=false`. That has no effect, but it must
+    /// be returned, because Terraform polls until it reads back what it wrote.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_marker_false: bool,
     /// The expiration of noncurrent versions.

@@ -119,7 +119,8 @@ pub struct NotificationRule {
     pub prefix: Option<String>,
     /// The suffix that keys must have.
     pub suffix: Option<String>,
-    /// Whether the client wrote `Prefix` and `Suffix`, as AWS returns them. MinIO's clients expect lower case.
+    /// Whether the client named the filters `Prefix` and `Suffix`, in AWS's capitalization.
+    /// Responses repeat the client's spelling, because MinIO's clients expect lower case.
     pub is_capitalized: bool,
 }
 

@@ -14,7 +14,7 @@ pub struct PutBucketReplicationInput {
     pub bucket: BucketName,
     /// The enabled rules that name a region, highest priority first.
     pub rules: Vec<ReplicationRule>,
-    /// The enabled rules that name another bucket, grouped by destination.
+    /// The rules that name another bucket, including disabled ones, grouped by destination.
     pub routes: Vec<RoutePlan>,
     /// The whole configuration.
     pub document: ReplicationDocument,
