@@ -1,9 +1,14 @@
 //! The API for regions and their replication.
 //!
 //! A *blob* is the stored bytes of one PUT or part. A blob is *owed* to a region if its policy
-//! requires a copy there that does not exist yet. A bucket is *unsearched* until all its existing
-//! objects have been scanned for missing copies. *Backfill* copies existing objects to a region
-//! that a policy or rule has added. A region is *forgotten* when the operator gives it up for good.
+//! requires a copy there that does not exist yet.
+//!
+//! When a policy or rule adds a region, the existing objects are copied there, which is called
+//! *backfill*. A bucket is *unsearched* until all its existing objects have been scanned for
+//! missing copies.
+//!
+//! A region is *forgotten* when the operator declares it permanently lost.
+//!
 //! A *copy on demand* is a region's cached copy of an object that is often read there. A *pin*
 //! keeps copies of a prefix's objects in a region's cache until it expires.
 

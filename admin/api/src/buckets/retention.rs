@@ -1,4 +1,6 @@
-//! The API for the S3 settings that decide how long a bucket keeps its objects. Cluster files use it.
+//! The API for the S3 settings that decide how long a bucket keeps its objects. `holdfast admin
+//! apply` uses it to set them from a *cluster file*, a declarative description of the store's
+//! settings.
 
 pub mod to_s3;
 

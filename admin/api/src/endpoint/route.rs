@@ -1,4 +1,5 @@
-//! Type-erased endpoints, and the responses that many endpoints share.
+//! Routes, which describe endpoints as plain values so that they can be listed in one table, and
+//! the responses that many endpoints share.
 
 use http::Method;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The API for explanations of access decisions.
+//! The API that explains why a request would be allowed or denied.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,12 @@
 //! The API for metadata backups.
 //!
-//! A *restore point* is a state of the metadata from before the database lost rows. The journal on
-//! the drives keeps it, so that it can be recovered. After a restore, nothing is deleted until the
-//! operator confirms it, which is called *reconciling*.
+//! The *journal* is a continuous backup of the metadata on the drives. If the database loses rows,
+//! the journal keeps the state from before that loss as a *restore point*, so that it can be
+//! recovered.
+//!
+//! After a restore, the drives may hold data that the restored metadata does not know. Nothing is
+//! deleted until the operator has compared the two and confirmed the result, which is called
+//! *reconciling*.
 
 use serde::{Deserialize, Serialize};
 

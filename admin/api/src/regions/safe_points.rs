@@ -1,8 +1,9 @@
 //! The API for safe points.
 //!
-//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
-//! A *loss point* is a safe point that was kept as a named snapshot when a destroyed region was
-//! given up.
+//! A bucket's *safe point* in a region is the newest automatic snapshot of the bucket for which
+//! that region has the data of every object. If the other regions are destroyed, the bucket can be
+//! restored to that state. When the operator gives up a destroyed region, the safe point is kept as
+//! a named snapshot, called a *loss point*.
 
 use serde::{Deserialize, Serialize};
 

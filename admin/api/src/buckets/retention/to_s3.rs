@@ -1,8 +1,9 @@
-//! Converts the retention views to S3 configurations. The conversion goes through S3's XML
-//! documents, because their parsers enforce the limits.
+//! Converts the admin API's JSON types (*views*) for object lock and lifecycle rules to S3
+//! configurations. The conversion writes S3's XML documents and parses them again, because those
+//! parsers enforce the limits.
 //!
-//! The server and the reader of cluster files share this module, so an invalid file is refused
-//! before it changes anything.
+//! The server shares this module with `holdfast admin apply`, which reads settings from a cluster
+//! file. An invalid file is therefore refused before it changes anything.
 
 use holdfast_s3::error::S3Error;
 use holdfast_s3::op::{
