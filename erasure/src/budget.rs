@@ -48,7 +48,8 @@ const OVERDUE: Duration = Duration::from_secs(2);
 /// Maximum number of waiting requests. More would not be served within [`MAX_WAIT`] anyway.
 const MAX_WAITING: usize = 4096;
 
-/// One authenticated caller, from however many addresses, must leave 1/8 of the budget to others.
+/// One caller (an access key, or the address of an anonymous client) must leave 1/8 of the budget
+/// to others, however many addresses its requests come from.
 const RESERVED_PART: u64 = 8;
 
 /// Memory counts as plentiful only while at most this much is in use, however large the budget is.
@@ -70,8 +71,8 @@ pub struct Busy {
 pub struct Sharer(pub u128);
 
 impl Sharer {
-    /// Returns the sharer for the requests of `caller` (an authenticated identity) from one network
-    /// address.
+    /// Returns the sharer for the requests of `caller` (an access key, or an anonymous client) from
+    /// one network address.
     pub fn of_client(caller: Caller, address: u128) -> Self {
         Self(u128::from(caller.0) << 64 | u128::from(Caller::named(address).0))
     }
