@@ -67,7 +67,7 @@ pub(crate) struct Config {
     pub(crate) peers: PeersConfig,
     /// Background work.
     pub(crate) worker: WorkerConfig,
-    /// The webhook for findings.
+    /// The webhook that is notified of problems.
     pub(crate) alerts: AlertsConfig,
     /// The audit log.
     pub(crate) audit: AuditConfig,
@@ -138,7 +138,7 @@ pub(crate) struct GatewayConfig {
     pub(crate) any_region: Option<bool>,
     /// Read the key `/a` as `a`.
     pub(crate) drop_leading_slashes: Option<bool>,
-    /// Whether new buckets are `ObjectWriter` and have no public access block.
+    /// Whether new buckets have ACLs enabled (`ObjectWriter`) and no public access block.
     pub(crate) new_bucket_acls: bool,
     /// The folder with the secret files that OpenID Connect providers name.
     pub(crate) oidc_secrets: PathBuf,

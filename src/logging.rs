@@ -43,8 +43,8 @@ pub(crate) fn start() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// While it exists, the text log shows only warnings and errors, so that a first start opens with its banner.
-/// It changes nothing for the JSON log, or when HOLDFAST_LOG is set.
+/// While this value exists, the text log shows only warnings and errors, so that the first output
+/// of a new store is its banner. It changes nothing for the JSON log, or when HOLDFAST_LOG is set.
 pub(crate) struct Quiet(());
 
 static IS_QUIET: AtomicBool = AtomicBool::new(false);

@@ -315,8 +315,8 @@ fn settings(
     let region = variables::REGION
         .iter()
         .find_map(|name| Some((name, variables.get(name)?)));
-    // The variable applies only to a new store. A later change must not prevent the start, and
-    // every region is accepted anyway.
+    // The variable applies only to a new store. If it is changed later, the server must still
+    // start, and it accepts requests for any region anyway.
     if let Some((name, region)) =
         region.filter(|_| serve.region.is_none() && !has_store(&folders.data))
     {

@@ -37,7 +37,8 @@ use crate::start::Settings;
 #[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) id: ClusterId,
-    /// The first region. S3 clients use its name for the store in every region.
+    /// The region in which the cluster was created. S3 clients use its name for the store in every
+    /// region.
     pub(crate) first_region: Region,
     /// The region that this process is in.
     pub(crate) region: Region,
@@ -118,8 +119,8 @@ impl Roles {
                 worker: None,
             });
         };
-        // This must start before any worker deletes data, because it also records since when the
-        // clock is trusted.
+        // The clock watch detects jumps of the clock, and records since when the clock is trusted.
+        // It must start before any worker deletes expired data.
         let clock_watch = ClockWatch::start(cluster.metadata.clone()).await;
         let context = WorkerContext {
             cluster,

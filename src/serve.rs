@@ -182,7 +182,8 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
 
 /// The running store of `holdfast serve`: all roles, with the drives and the database below them.
 struct SingleServer {
-    /// Must be dropped before the folder is unlocked.
+    /// Records a clean stop when it is dropped, which must happen before the data folder is
+    /// unlocked.
     run: RunRecord,
     /// The exclusive lock on the data folder, held until the last role has stopped.
     data: DataFolder,
@@ -276,7 +277,8 @@ impl SingleServer {
     }
 }
 
-/// Also listens on those of the addresses that this machine has.
+/// Returns a listener with `first` and a socket for each of the further `addresses`. An address
+/// that can't be bound is skipped with a warning.
 async fn bind_additional(first: TcpListener, addresses: Vec<IpAddr>, port: u16) -> Listener {
     let mut sockets = vec![first];
     for address in addresses {

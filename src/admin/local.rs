@@ -1,7 +1,8 @@
 //! Finds the server on this machine and a key for it, so that `holdfast admin` needs no flags there.
 //!
-//! The order of the sources is part of the interface: see "The admin command" in docs/configuration.md. Later sources
-//! only fill gaps, so a command that worked without them still uses the same key and endpoint.
+//! The order of the sources is part of the interface: see "The admin command" in
+//! docs/configuration.md. A source is used only if all earlier ones give no answer. So adding a
+//! source at the end never changes the key or endpoint of a command that already works.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -114,7 +115,7 @@ impl<'a> Local<'a> {
     fn listener(&self, is_open: impl FnOnce(SocketAddr) -> bool) -> (String, Option<PathBuf>) {
         let (mut address, mut certificate) = self.listener_of(self.service.as_ref());
         // A key in the environment may belong to a second server that runs alongside the packaged
-        // one.
+        // one. So prefer the default address if something listens there.
         let is_implied = self.service.as_ref().is_some_and(|it| it.is_implied);
         if is_implied && self.variables.contains_key(ACCESS_KEY) {
             let other = self.listener_of(None);

@@ -79,7 +79,7 @@ fn export(args: &ExportArgs, data: &Path, as_json: bool) -> anyhow::Result<()> {
 pub(super) fn stored_keys(data: &Path, folders: &[PathBuf]) -> anyhow::Result<StoredKeys> {
     let mut found = identities(data)?;
     for folder in folders {
-        // The drives of `server` are subfolders.
+        // `holdfast server` keeps its drives in subfolders of the folders that it is given.
         let paths = [folder.clone()].into_iter().chain(paths_in(folder));
         found.extend(paths.filter_map(|path| Some((path.clone(), read_identity(&path).ok()?))));
     }

@@ -98,7 +98,8 @@ pub(super) async fn run(
     command: MetadataCommand,
     connection: &ConnectionArgs,
 ) -> anyhow::Result<()> {
-    // These commands change a store's files, so they never pick the packaged store by themselves.
+    // These commands change a store's files. So unlike other admin commands, they never default to
+    // the data folder of the installed service.
     let data = connection.data.as_deref().unwrap_or(DEFAULT_DATA.as_ref());
     let as_json = connection.json;
     match command {
@@ -192,8 +193,9 @@ async fn restore_into(
     })
     .await?;
     progress.stop();
-    // Record the restored database, so that later starts accept no other. Only a cluster's metadata
-    // has nodes.
+    // Record in the data folder which kind of database was restored, so that the server later
+    // refuses to start with another. Skip this for a cluster's metadata, which is recognized by
+    // having storage nodes.
     let mut tables = restored.info.tables.iter();
     let is_of_cluster = tables.any(|(name, rows, _)| name == "nodes" && *rows > 0);
     if let (Some(cluster), false) = (restored.info.cluster, is_of_cluster) {

@@ -74,7 +74,8 @@ impl Drives {
         Ok(tokio::task::spawn_blocking(move || Manifests::read(&file_stores)).await?)
     }
 
-    /// Returns the drives' files of the PostgreSQL journal, and a survey of them.
+    /// Returns the drives' files of the PostgreSQL journal (the continuous backup of the metadata),
+    /// and a listing of those files.
     async fn journal(&self) -> anyhow::Result<(Arc<dyn JournalStore>, Survey)> {
         let (drives, files): (_, Arc<dyn JournalStore>) = match self {
             Self::Local(data) => {
@@ -149,8 +150,9 @@ pub(super) async fn backup_from_drives(
         .with_context(|| format!("can't create {}", to.display()))
 }
 
-/// Creates the partial output file and locks it, so that another run can distinguish it from a
-/// leftover. A file system without locks does not prevent a recovery.
+/// Creates `TO.partial`, which gets the name `to` when it is finished. The file is locked, so that
+/// another run can tell it from a leftover. If the file system has no locks, the recovery continues
+/// without them.
 pub(super) fn create_output(to: &Path) -> anyhow::Result<NewFile> {
     let partial = to.with_added_extension("partial");
     // This lock serializes runs that start at the same moment.
@@ -177,8 +179,8 @@ struct BlobReader {
 }
 
 impl BlobReader {
-    /// Appends a piece's content to `file`. If the blob has several generations, any readable one
-    /// is used.
+    /// Appends the content of one piece (one blob) of the backup to `file`. If the drives hold the
+    /// blob in several encodings (*generations*), any readable one is used.
     async fn read(&self, piece: &ManifestPiece, file: &mut File) -> anyhow::Result<()> {
         let key = self.key(piece)?;
         let begin = file.stream_position()?;

@@ -29,7 +29,7 @@ struct Direction {
 
 impl<S> Throttled<S> {
     pub(super) fn new(stream: S, bytes_per_second: NonZeroU64) -> Self {
-        // A stream that was held up catches up by one step at most.
+        // After a delay, the stream may make up for at most one step.
         let burst = Duration::from_secs(1) / STEPS_PER_SECOND;
         let direction = || Direction {
             tokens: TokenBucket::empty(bytes_per_second.get(), burst, Instant::now()),
@@ -88,7 +88,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Throttled<S> {
         Poll::Ready(Ok(written))
     }
 
-    /// Otherwise hyper copies bodies into a buffer of its own.
+    /// Claims vectored writes, because hyper would otherwise copy bodies into a buffer of its own.
     fn is_write_vectored(&self) -> bool {
         true
     }

@@ -23,7 +23,8 @@ pub(super) fn problems(config: &Config, role: Option<Role>) -> Vec<String> {
             problems.push(format!("{setting}: {error:#}"));
         }
     };
-    // The default depends on the server's working directory, and --data usually replaces it.
+    // Don't check the default folder. It depends on the server's working directory, and --data
+    // usually replaces it.
     let data = &config.cluster.data;
     if data != Path::new(DEFAULT_DATA) {
         check("cluster.data", &|| data_folder(data));
@@ -112,7 +113,7 @@ fn peers(config: &Config, role: Option<Role>) -> anyhow::Result<()> {
             peers.client_identity(PeerRole::Gateway).and_then(unexpired)
         }
         Some(_) => as_node(),
-        // Any role's files will do.
+        // Without a role, the check passes if the files are valid for any role.
         None if node.drives.is_empty() => peers.configured_client_identity().and_then(unexpired),
         None => as_node().or_else(|error| {
             peers

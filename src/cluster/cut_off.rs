@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use holdfast_remote::RemoteStore;
 use holdfast_types::FragmentStore as _;
 
-/// When a node stops or starts, the heartbeats of processes disagree for a few seconds.
+/// How long a node must be unreachable before it is reported. When a node stops or starts, the
+/// processes disagree about it for a few seconds, which would look like a partition.
 const REPORT_AFTER: Duration = Duration::from_secs(12);
 
 /// The time since which each such node has been unreachable.
@@ -17,7 +18,8 @@ const REPORT_AFTER: Duration = Duration::from_secs(12);
 pub(super) struct CutOff(BTreeMap<String, Instant>);
 
 impl CutOff {
-    /// Returns the nodes to report. Must be called for each heartbeat.
+    /// Returns the nodes that have been unreachable for at least [`REPORT_AFTER`]. Must be called
+    /// for each heartbeat.
     pub(super) fn update(&mut self, store: &RemoteStore) -> Vec<String> {
         let drives = store.known_drives();
         let nodes: BTreeSet<&String> = drives

@@ -1,8 +1,9 @@
 //! Detects that a process's region was removed with `region forget`, either before the process
 //! started or while it was cut off or frozen.
 //!
-//! `region forget` gives up a lost region for good. It leaves a value in the database, the
-//! *forgotten mark*, which differs each time. A process that sees this value change stops.
+//! `region forget` gives up a lost region for good, and that region is then called *forgotten*. The
+//! command leaves a value in the database, the *forgotten mark*, which is different each time that
+//! it runs. A process that sees the mark of its region change stops.
 
 use std::time::Duration;
 
@@ -58,8 +59,10 @@ impl ForgottenWatch {
 
 /// Returns the region of a starting process. Fails if that region is unknown or forgotten.
 ///
-/// A machine with empty drives may set up the forgotten first region again. A gateway or worker has
-/// no drives that show whether it is new, so it needs `region add` first, as in any other region.
+/// The *first region*, in which the cluster was created, is a special case, because it exists
+/// without `region add`. If it was forgotten, a machine with empty drives may set it up again. A
+/// separate gateway or worker has no drives that show whether it is new or left over. So it needs
+/// `region add` first, as in any other region.
 pub(super) async fn checked_region(
     metadata: &Metadata,
     fixed: &FixedSettings,
@@ -85,9 +88,11 @@ pub(super) async fn checked_region(
     Ok(region)
 }
 
-/// Whether `region forget` removed these drives with the process's region, and that region has had no drives since.
+/// Whether `region forget` removed these drives with the process's region, and that region has had
+/// no drives since.
 ///
-/// It compares drives and not names: a restored database may lack a new machine that has an old one's name.
+/// It compares drive ids and not node names. A new machine may have the name of a removed one, and
+/// a restored database may know only the removed one.
 pub(super) async fn are_forgotten(metadata: &Metadata, drives: &[DriveId]) -> anyhow::Result<bool> {
     let region = metadata.region();
     if drives.is_empty() || !metadata.is_forgotten(region).await? {

@@ -1,7 +1,8 @@
 //! The gateway role of a cluster process: the S3 listener and the front end of the admin API.
 //!
-//! The front end answers the admin requests that need no worker, and forwards the others to one. A
-//! prober sends test requests to this gateway's own listener, for its health report.
+//! The front end answers the admin requests that need no worker, and forwards the others to a
+//! worker. A *prober* sends test requests to this gateway's own listener, and their results go into
+//! the gateway's health report.
 
 use std::sync::Arc;
 

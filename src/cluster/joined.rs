@@ -1,9 +1,10 @@
 //! Joins a gateway or worker to its cluster, and leaves it at shutdown.
 //!
-//! Joining opens the database, checks the settings that the cluster's first start fixed, loads the
-//! keys and connects to the storage nodes. It also starts two tasks. The heartbeat keeps this
-//! process's rows in the process table current. The *marker* records the database's identity and
-//! progress on the drives, so that a replaced or rolled-back database is detected.
+//! Joining opens the database, checks the settings that were fixed when the cluster was created,
+//! loads the keys and connects to the storage nodes. It also starts two tasks. The *heartbeat*
+//! keeps this process's rows current in the database's table of running processes. The *marker*
+//! records the database's identity and progress on the drives, so that a replaced or rolled-back
+//! database is detected.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
@@ -55,7 +56,8 @@ pub(super) struct JoinConfig {
     config: MetadataConfig,
     planned: FixedSettings,
     pub(super) root: KeyPair,
-    /// Declared before `data`, so that it is dropped before the folder is unlocked.
+    /// The record from which the next start learns whether this run ended cleanly. It is declared
+    /// before `data`, so that it is dropped before the data folder is unlocked.
     run: Arc<RunRecord>,
     pub(super) data: Arc<DataFolder>,
     peers: PeerIdentity,
@@ -215,8 +217,9 @@ impl Joined {
             .await
             .context("can't read the list of storage nodes")?;
         nodes.store.set_own_node(own_node);
-        // This must precede the marker, which needs a drive. After a restore, all drives in the
-        // backup may have been replaced.
+        // Record the nodes' drives that the database does not know. This must precede the marker,
+        // which needs at least one known drive: after a restore, all drives in the backup may have
+        // been replaced.
         DriveSet::adopt_from_nodes(&metadata, &nodes.store, fixed.cluster).await?;
         let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks())
             .with_journal(nodes.store.journal());
@@ -272,7 +275,8 @@ impl Joined {
             master_keys: Arc::clone(&master_keys),
             is_upgraded: false,
         };
-        // Register first, because that determines the master key to encrypt with.
+        // Send the first heartbeat before storing the root key. Its response names the master key
+        // with which the root key's secret must be encrypted.
         let registered = heartbeat.send().await;
         registered.context("can't register this process in the database")?;
         root_key::record_in_cluster(&metadata, &root, clock.now_ms()).await?;
@@ -405,7 +409,8 @@ struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Locks older releases out as soon as no gateway, worker or node is known to run one.
+    /// Completes an upgrade as soon as no gateway, worker or node is known to run an older release.
+    /// From then on, older releases can't use the database.
     async fn finish_upgrade(&mut self) {
         if self.is_upgraded || self.nodes.has_older_node() {
             return;

@@ -1,8 +1,9 @@
-//! `DATA/leader-position`: a recent position in the write-ahead log of PostgreSQL's leader, in the
-//! text form of a session token.
+//! The file `leader-position` in the data folder: a recent position in the write-ahead log of
+//! PostgreSQL's leader. It is stored in the text form of a [`SessionToken`].
 //!
-//! A gateway that starts without a leader reads only from a standby that has replayed this
-//! position. Otherwise a standby whose replication broke long ago would accept deleted access keys.
+//! A gateway that starts while the database has no leader can serve reads from a standby, but only
+//! from one that has replayed this position. Otherwise it could use a standby whose replication
+//! broke long ago, and accept access keys that have since been deleted.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -100,8 +100,8 @@ fn is_transient(error: &OpenError) -> bool {
 
 /// PostgreSQL's SQLSTATE for a wrong password.
 const INVALID_PASSWORD: &str = "28P01";
-/// How long the stopping node waits for other machines' transfers. This follows the gateway's and
-/// the worker's deadlines, and the sum must stay below the service's `TimeoutStopSec`.
+/// How long the stopping node waits for other machines' transfers. This wait comes after those of
+/// the gateway and the worker, and their sum must stay below the service's `TimeoutStopSec`.
 const NODE_STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Renews the peer certificates of a cluster's members.
+//! Renews the *peer certificates*, with which a cluster's processes authenticate to each other.
 //!
-//! A *renewer* is a signing key that workers have. A process with one renews the certificates of
-//! the storage nodes in the database, and of the gateways and workers whose heartbeat carries a
-//! request. It records each renewal in the database. Gateways and workers read their new
-//! certificates from there, and nodes are sent theirs. If several workers renew one certificate at
-//! once, its holder keeps the one that expires later.
+//! A *renewer* is a signing key that workers have. A process with a renewer renews the certificates
+//! of all storage nodes that the database lists. It also renews those of the gateways and workers
+//! that ask for it in their heartbeat. It records each renewal in the database. Gateways and
+//! workers read their new certificates from there, and nodes are sent theirs. If several workers
+//! renew one certificate at once, its holder keeps the renewal that expires later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +28,8 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Runs a pass after each read of the membership, so that it never acts on an outdated list.
+    /// Runs a renewal pass each time that the list of the cluster's members has been read from the
+    /// database, so that it never acts on an outdated list.
     pub(super) async fn run(self, mut requests: watch::Receiver<Requests>) {
         let mut logged = BTreeMap::new();
         while requests.changed().await.is_ok() {
@@ -43,7 +44,8 @@ impl Renewal {
         }
     }
 
-    /// Returns the failures by holder.
+    /// Renews all certificates that are due. Returns the error for each holder whose renewal
+    /// failed.
     async fn pass(&self, requests: Requests) -> BTreeMap<String, String> {
         let Some(own) = self.peers.certificate_status() else {
             return BTreeMap::new();
@@ -58,7 +60,8 @@ impl Renewal {
             }
             let mut nodes = Vec::new();
             for (node, view) in self.store.nodes() {
-                // A node with an expired certificate is offline.
+                // Also try the offline nodes, because a node with an expired certificate appears
+                // offline.
                 if view.ok().is_none_or(|view| view.wants_renewal) {
                     nodes.push(async move {
                         (format!("node/{}", node.name), self.renew_node(&node).await)
@@ -101,7 +104,7 @@ impl Renewal {
     }
 
     async fn renew_node(&self, node: &Member) -> anyhow::Result<()> {
-        // The status reports why a node can't be reached.
+        // An unreachable node is no renewal failure. `holdfast admin status` reports it.
         let Ok(chain) = self.store.certificate_chain(node).await else {
             return Ok(());
         };
@@ -113,8 +116,9 @@ impl Renewal {
         Ok(())
     }
 
-    /// Renews a certificate and records the result. The record also helps a process that has lost
-    /// its renewed copy, and whose original expired too long ago to be renewed.
+    /// Renews a certificate and records the result in the database. If a process has lost its
+    /// renewed certificate, the recorded one is used, even if the original expired too long ago to
+    /// be renewed.
     async fn renew(&self, peer: &Peer, chain: &str) -> anyhow::Result<String> {
         let name = record_name(chain)?;
         let recorded = self.metadata.setting(&name).await?;

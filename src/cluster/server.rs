@@ -65,8 +65,9 @@ pub(super) struct Listeners {
     pub(super) https: Https,
     pub(super) limits: Limits,
     proxies: Proxies,
-    /// The alerts run as long as the admin listener, whose response tells other processes that this
-    /// process posts them.
+    /// The task that posts alerts to the webhook. It must run exactly as long as the admin
+    /// listener, because other processes take a response from that listener to mean that this
+    /// process is posting the alerts.
     pub(super) alerts: Option<Alerts>,
 }
 
@@ -85,8 +86,8 @@ impl Listeners {
         })
     }
 
-    /// Duplicates the listeners for a service that runs until the process has joined. The alerts
-    /// stay with the original.
+    /// Duplicates the admin listener, for a temporary service that runs until the process has
+    /// joined the cluster. The alerts stay with the original.
     pub(super) fn share(&self) -> io::Result<Self> {
         Ok(Self {
             admin: share(&self.admin)?,
@@ -128,13 +129,14 @@ pub(super) struct Member {
     joined: Joined,
     forgotten: ForgottenWatch,
     roles: Roles,
-    /// The gateway that served local reads before the join, while it finishes its requests.
+    /// The temporary gateway that served reads from a PostgreSQL standby before the join. It may
+    /// still be finishing its requests.
     pub(super) standby_gateway: Option<TaskTracker>,
 }
 
 impl Member {
-    /// Starts the roles. After an error none of them is running, so the call can be retried with
-    /// another handle.
+    /// Joins the cluster and starts the roles. After an error no role is running, so the call can
+    /// be retried with a newly opened `metadata`.
     pub(super) async fn start(
         settings: &Settings,
         joining: &JoinConfig,
@@ -249,7 +251,8 @@ impl Member {
     }
 }
 
-/// Returns the journal writer of a gateway, which writes its region's journal while no worker does.
+/// Returns a writer for the *journal*, the continuous backup of the metadata on this region's
+/// drives. Normally a worker writes it, and a gateway stands in while no worker does.
 fn journal_writer(joined: &Joined) -> JournalWriter {
     let store = joined.nodes.store.in_region(joined.cluster.region.clone());
     let region = JournalDrives {

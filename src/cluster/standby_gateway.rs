@@ -1,9 +1,9 @@
 //! The gateway of a process that has found no database leader since it started.
 //!
-//! Joining the cluster needs writes. This gateway instead takes the cluster's settings, keys and
-//! nodes from the region's PostgreSQL standby, and serves the reads whose read mode allows a
-//! standby. Its metadata handle rejects everything else. The ordinary gateway replaces it once
-//! there is a leader.
+//! Joining the cluster needs writes to the database. This gateway instead takes the cluster's
+//! settings, keys and nodes from the region's PostgreSQL standby. It serves only *local reads*:
+//! those whose read mode accepts slightly stale metadata from a standby. Its metadata handle
+//! rejects everything else. The ordinary gateway replaces it once there is a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,8 @@ pub(super) struct Checks<'a> {
 }
 
 impl StandbyGateway {
-    /// `metadata` was opened without a leader.
+    /// Starts the gateway, and returns it with the checks that the caller must keep running.
+    /// `metadata` must have been opened without a leader.
     pub(super) async fn start<'a>(
         waiting: &Waiting<'a>,
         metadata: &Metadata,

@@ -16,8 +16,9 @@ use crate::cli::RoleArgs;
 use crate::config::{Config, PeersConfig, Role, StorageNodeConfig, reachable};
 use crate::start::{process, stop};
 
-/// Set by the Helm chart. It is a variable because older releases reject a configuration file with
-/// an unknown setting.
+/// The variable that makes the node treat an empty drive folder as a replaced drive. The Helm chart
+/// sets it. It is not in the configuration file, because older releases reject a file with an
+/// unknown setting.
 const REPLACE_EMPTY_DRIVES: &str = "HOLDFAST_REPLACE_EMPTY_DRIVES";
 
 /// Runs `holdfast storage-node`.
@@ -98,7 +99,8 @@ impl OpenNode {
     /// Serves until `stop`, then closes the drives.
     pub(super) async fn serve(self, mut limits: Limits, stop: CancellationToken) {
         let renewing = tokio::spawn(self.saved.watch());
-        // A fragment write needs only one open file, unlike an object write.
+        // Writes need no lower limit than other requests. A fragment write has only one file open,
+        // whereas a gateway's object write has many.
         limits.max_writes = limits.max_requests;
         self.api.serve(self.listener, limits, stop).await;
         renewing.abort();

@@ -1,9 +1,9 @@
 //! The startup of a gateway, from waiting for the metadata database until it has joined its
 //! cluster.
 //!
-//! The admin listener reports the wait. Unless the region's PostgreSQL standby can serve *local
-//! reads*, which are reads that accept slightly stale metadata, the S3 port stays closed, so that
-//! clients and load balancers go to another gateway.
+//! The admin listener reports the wait. The S3 port stays closed, so that clients and load
+//! balancers go to another gateway. The exception is when the region's PostgreSQL standby can serve
+//! *local reads*, which are reads that accept slightly stale metadata.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -31,8 +31,9 @@ pub(super) struct Waiting<'a> {
     pub(super) listeners: &'a Listeners,
     /// Returns whether an error is transient and should be retried.
     pub(super) is_transient: fn(&OpenError) -> bool,
-    /// Whether the admin listener responds even before an attempt has failed. This is off for
-    /// `holdfast gateway`, where a response from `/healthz` is taken to mean that it serves.
+    /// Whether the admin listener responds even before an attempt to open the database has failed.
+    /// This is off for `holdfast gateway`, because its users take a response from `/healthz` to
+    /// mean that it serves S3.
     pub(super) responds_immediately: bool,
 }
 
@@ -135,8 +136,9 @@ impl Waiting<'_> {
         Ok(metadata)
     }
 
-    /// Runs the services during the wait. Local reads begin only after an attempt has failed, so
-    /// that a short failover does not attract clients here.
+    /// Runs the services during the wait. Local reads begin only after an attempt to reach the
+    /// leader has failed. Otherwise a gateway that restarts during a short failover would attract
+    /// clients whose writes it can't serve.
     async fn serve_while_waiting(
         &self,
         interim: &mut InterimServices,
@@ -214,7 +216,9 @@ fn is_outage(error: &anyhow::Error) -> bool {
     )
 }
 
-/// Reports used drives if the database has no nodes, which suggests that the database was lost.
+/// If the database has no storage nodes, records in it whether this machine's drives have been used
+/// before. Used drives with an empty database suggest that the database was lost, so that is also
+/// logged as an error.
 async fn report_used_drives(
     metadata: &Metadata,
     node: &str,
@@ -244,7 +248,8 @@ async fn wait_for_region(
     loop {
         log.warn(match has_own_region(metadata).await {
             Ok(true) => return,
-            // Stop waiting, because the join will reject forgotten drives.
+            // These drives were removed with `region forget`. Stop waiting, so that the join can
+            // reject them with its error message.
             Ok(false) if matches!(are_forgotten(metadata, own_drives).await, Ok(true)) => return,
             Ok(false) => format!(
                 "waiting until the cluster has the region {region}: run `holdfast admin apply \

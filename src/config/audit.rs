@@ -18,7 +18,8 @@ use super::edge::wire;
 use super::{path_if_set, with_home};
 
 const WEBHOOK_DEADLINE: Duration = Duration::from_secs(10);
-/// Leaves room for the rest of an object's key.
+/// Maximum length of the prefix in an `s3://` target. It leaves room for the rest of a log object's
+/// key.
 const MAX_PREFIX_LEN: usize = 512;
 
 /// `[audit]`. An empty string means unset.

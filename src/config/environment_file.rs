@@ -16,7 +16,8 @@ pub(crate) fn assignments(text: &str) -> BTreeMap<String, String> {
     variables
 }
 
-/// Single quotes are literal. In double quotes a backslash escapes ``"\`$``, and without quotes every character.
+/// Removes the quotes of a value. Within single quotes, every character is literal. Within double
+/// quotes, a backslash escapes only ``"\`$``. Without quotes, it escapes any character.
 fn unquote(value: &str) -> String {
     let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
     if let Some(literal) = within('\'') {

@@ -73,8 +73,8 @@ fn url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PostgresUrl>
     text.parse().map(Some).map_err(serde::de::Error::custom)
 }
 
-/// A backup or a verification holds a connection for a long time, and leases must be renewed
-/// meanwhile.
+/// The minimum size of the pool. A backup or a verification holds a connection for a long time, and
+/// background workers need others meanwhile to renew their leases.
 const MIN_CONNECTIONS: u32 = 4;
 
 fn connections<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {

@@ -1,4 +1,5 @@
-//! `[outbound]`: the HTTP proxy for requests to identity providers, Vault, links and webhooks.
+//! `[outbound]`: the HTTP proxy for requests to identity providers, Vault, other S3 services and
+//! webhooks.
 
 use std::path::{Path, PathBuf};
 

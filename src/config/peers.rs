@@ -102,8 +102,9 @@ impl PeersConfig {
 }
 
 impl Config {
-    /// Loads the renewed certificate that a server on this machine saved into `peers`, for commands
-    /// that run next to it. Fails if that has expired too.
+    /// Loads into `peers` the renewed certificate that a server on this machine has saved. This is
+    /// for commands that run beside the server and use its identity. Fails if the certificate has
+    /// expired and no valid renewal is found.
     pub(crate) fn with_renewal(&self, peers: PeerIdentity) -> anyhow::Result<PeerIdentity> {
         let data = std::env::var_os("HOLDFAST_DATA").filter(|it| !it.is_empty());
         let data = data.map_or_else(|| self.cluster.data.clone(), PathBuf::from);
@@ -121,7 +122,8 @@ impl Config {
     }
 }
 
-/// The gateway's files in a machine's folder. The node's have the usual names.
+/// Returns the paths of the gateway's files in a machine's certificate folder. The usual file names
+/// there belong to the machine's storage node.
 pub(crate) fn machine_gateway_files(folder: &Path) -> PeerFiles {
     PeerFiles {
         cert: folder.join(MACHINE_GATEWAY_CERT),
@@ -131,7 +133,8 @@ pub(crate) fn machine_gateway_files(folder: &Path) -> PeerFiles {
 }
 
 const MACHINE_GATEWAY_CERT: &str = "gateway-cert.pem";
-/// The cluster's secret in a machine's folder, where `secret` is the node's key.
+/// The file with the cluster's secret in a machine's certificate folder. The usual name, `secret`,
+/// is taken by the storage node's key.
 pub(crate) const MACHINE_GATEWAY_SECRET: &str = "gateway-secret";
 
 /// Returns the gateway's credentials next to `own`, if `own` is in a machine's folder.

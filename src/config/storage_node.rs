@@ -96,8 +96,8 @@ impl StorageNodeConfig {
         self.store_packing(StoreConfig::PACKED_BYTES.1)
     }
 
-    /// Returns the drive settings for a cluster's node. Their defaults allow a downgrade to the
-    /// previous release.
+    /// Returns the drive settings for a cluster's node. Its default for `packed_bytes` is lower
+    /// than that of `serve`, so that the node can still be downgraded to the previous release.
     pub(crate) fn store_of_node(&self) -> StoreConfig {
         self.store_packing(StoreConfig::default().packed_bytes)
     }

@@ -23,7 +23,8 @@ pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
                     at: Some(position(text, span.start)),
                     reason: format!("{setting}: {reason}"),
                 };
-                // A drive's folder is never created, and a missing one must not stop the start.
+                // Don't check drive folders for shell variables. They are never created, so no harm
+                // is done, and a missing drive must not stop the server from starting.
                 if setting != "storage_node.drives" {
                     super::check_expanded(written.as_ref()).map_err(invalid)?;
                 }

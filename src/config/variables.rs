@@ -18,7 +18,8 @@ pub(crate) fn check_expanded(path: &Path) -> Result<(), String> {
             }
             _ => return None,
         };
-        // Check the file system last, because a drive may hang.
+        // Access the file system only after a variable is found, because the access could hang on a
+        // failing drive.
         (!it.exists()).then(|| format!("${name}"))
     });
     match variable {

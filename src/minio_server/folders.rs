@@ -1,8 +1,8 @@
-//! The folders of `holdfast server`.
+//! The folders of `holdfast server`, which is given the same folders as MinIO.
 //!
-//! The store is in subfolders whose names are invalid bucket names. MinIO therefore ignores them,
-//! and a container does not have to own the mounted folder itself. Stores from releases up to 0.20
-//! use hidden subfolders, which a backup of `DIR/*` misses.
+//! Holdfast's files are in subfolders whose names are invalid bucket names, so MinIO ignores them.
+//! Using subfolders also means that a container does not have to own the mounted folder itself.
+//! Stores from releases up to 0.20 use hidden subfolders, which a backup of `DIR/*` misses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -85,9 +85,10 @@ impl Folders {
         !has_store(&self.data) && self.drives.iter().all(|it| read_identity(it).is_err())
     }
 
-    /// Checks for unmounted disks at the first start. The mount point of an unmounted disk is an
-    /// empty folder on the parent disk, and is rejected. A container can't see the parent disk, so
-    /// there a folder without MinIO's files is reported instead.
+    /// Checks for unmounted disks when the store is created. The mount point of an unmounted disk
+    /// is an empty folder on the parent's disk, and such a folder is rejected. Inside a container
+    /// the parent's disk can't be seen. So if only some folders have MinIO's files, this returns a
+    /// warning about the others.
     pub(super) fn check_mounts(&self) -> anyhow::Result<Option<Finding>> {
         let disk_under = |path: &Path| path.ancestors().find_map(|it| disk_of(it).ok());
         let paths = self.given.iter().map(std::path::absolute);
@@ -122,7 +123,7 @@ impl Folders {
         }))
     }
 
-    /// Creates the drive folders, only at the first start. Later, a missing folder may be an
+    /// Creates the drive folders, but only for a new store. Later, a missing folder may be an
     /// unmounted disk.
     pub(super) fn create_drives(&self) -> anyhow::Result<()> {
         let drives = if self.are_new() {
@@ -156,8 +157,8 @@ impl Folders {
         paths
     }
 
-    /// Like `subfolders`, for a running server. Skips folders without a drive, which
-    /// `drive replace` may be turning into one.
+    /// Like `subfolders`, for a running server. Skips the given folders that hold no drive at
+    /// present, because `drive replace` may be creating a drive's own subfolders there.
     pub(super) fn subfolders_beside_drives(&self) -> Vec<PathBuf> {
         let pairs = self.given.iter().zip(&self.drives);
         let without_drive: Vec<_> = pairs.filter(|it| read_identity(it.1).is_err()).collect();
@@ -167,8 +168,8 @@ impl Folders {
     }
 }
 
-/// Returns the bucket name for an empty folder with a valid name. Logs a warning for any other
-/// folder.
+/// Returns the name of the bucket to create for a folder, if the folder is empty and its name is
+/// valid. Logs a warning for any other folder.
 pub(super) fn bucket_for(path: &Path) -> Option<String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let reason = match fs::read_dir(path).map(|mut it| it.next().is_none()) {

@@ -53,7 +53,8 @@ fn threshold(variables: &Variables) -> anyhow::Result<Option<(&'static str, u64)
     let Some((name, text)) = given.find_map(|name| Some((name, variables.get(name)?))) else {
         return Ok(None);
     };
-    // MinIO reads `Gb` as bytes.
+    // Convert to lower case: our parser rejects `Gb` because it may mean bits, but MinIO reads it
+    // as bytes.
     let bytes = units::size(&text.to_lowercase()).map_err(|error| anyhow!("{name}: {error}"))?;
     Ok((bytes > 0).then_some((name, bytes)))
 }

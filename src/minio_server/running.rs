@@ -29,18 +29,19 @@ const SCAN_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct MinioServer {
     pub(super) folders: Folders,
     pub(super) takeover: Option<Takeover>,
-    /// The settings that remain of a volume after `import release`.
+    /// What remains of MinIO's volume after `import release` has deleted its objects: only its
+    /// settings.
     pub(super) retired: Option<Volume>,
     /// MinIO's variables from the environment and from its variables file.
     pub(super) variables: Variables,
-    /// MinIO's certificate, if an older store ignores it.
+    /// MinIO's certificate, if a legacy store ignores it.
     pub(super) unused_certs: Option<TlsFiles>,
     /// The certificates in subfolders of MinIO's folder of certificates.
     pub(crate) more_certs: Vec<TlsFiles>,
     /// The further addresses of the host names of the S3 listener and the admin listener.
     pub(crate) more_addresses: [Vec<std::net::IpAddr>; 2],
     pub(super) findings: Vec<Finding>,
-    /// The subfolders at the start.
+    /// The subfolders that existed at startup.
     pub(super) subfolders: BTreeSet<std::path::PathBuf>,
 }
 
@@ -49,7 +50,9 @@ impl MinioServer {
         &self.folders.given
     }
 
-    /// Applies the settings of the volume that the store has taken over, which may be gone by now.
+    /// Applies MinIO's security settings, from the environment and from the volume that the store
+    /// has taken over. The volume's settings are kept in the metadata, because the volume may be
+    /// gone by now.
     pub(crate) async fn apply_stored_settings(
         &mut self,
         metadata: &Metadata,

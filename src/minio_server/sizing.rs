@@ -28,8 +28,8 @@ pub(super) fn fit(
     let requested = &mut settings.requested;
     if folders.are_new() && requested.layout.is_none() && requested.drives.is_none() {
         match u8::try_from(requested.folders.len()).unwrap_or(u8::MAX) {
-            // Parity on a single disk can repair only damaged blocks, so one parity fragment is
-            // enough.
+            // Only one folder was given. Parity on a single disk can repair only damaged blocks, so
+            // one parity fragment is enough.
             0 => {
                 (requested.layout, requested.drives) = (
                     Some(Layout::erasure(8, 1, Layout::DEFAULT_BLOCK_LEN)?),
@@ -61,9 +61,10 @@ pub(super) fn fit(
     Ok(())
 }
 
-/// Returns a layout with MinIO's parity, which its first erasure set determines, or `None` for
-/// Holdfast's default. The layout is no wider than any of the `sets`, so that each pool can accept
-/// uploads when the others are full.
+/// Returns a layout with as much parity as MinIO used, or `None` for Holdfast's default. `class` is
+/// MinIO's storage class setting, and `sets` are the numbers of drives in its erasure sets. Without
+/// `class`, the first set determines the parity. The layout is no wider than the smallest set, so
+/// that each of MinIO's server pools can accept uploads alone when the others are full.
 fn layout_like_minio(
     drives: u8,
     class: Option<String>,

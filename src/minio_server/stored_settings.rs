@@ -1,10 +1,10 @@
 //! Keeps the server settings of MinIO's volume in the metadata, so that they outlast the volume and
 //! any one disk.
 //!
-//! A *volume* is the data that MinIO left in the folders, and `import release` deletes its objects
-//! once they are copied. Only the first volume that the store took over supplies the settings. If
-//! MinIO is started after that volume was released, it creates a new volume with default settings,
-//! which would lift every limit.
+//! A *volume* is the data that MinIO left in the folders. It is *released* (or *retired*) when
+//! `import release` deletes its objects, once they are copied. Only the first volume that the store
+//! took over supplies the settings. If MinIO is started again after the release, it creates a new
+//! volume with default settings, and using those would lift every restriction.
 
 use std::path::Path;
 
@@ -59,7 +59,8 @@ impl StoredSettings {
             (Some(volume), _) if !volume.is_retired() => volume_settings(volume)?,
             _ if file.exists() => read_file(&file)?,
             (_, Some(stored)) => stored.variables.clone(),
-            // The file was lost with its disk.
+            // Nothing is stored, and the file of release 0.22 was lost with its disk. Use what
+            // remains of the volume.
             (volume, None) => volume
                 .and_then(|it| volume_settings(it).ok())
                 .unwrap_or_default(),
@@ -70,7 +71,7 @@ impl StoredSettings {
         };
         if stored.as_ref() != Some(&settings) {
             let text = serde_json::to_string(&settings)?;
-            // The start must work on a full disk.
+            // Only warn, because the server must be able to start on a full disk.
             if let Err(error) = metadata.put_setting(SETTING, &text).await {
                 tracing::warn!(%error, "can't store MinIO's settings; the next start tries again");
                 return Ok(Some(settings));

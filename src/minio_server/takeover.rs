@@ -39,11 +39,12 @@ use crate::start::process;
 const DISPENSABLE_SETTINGS: [&str; 3] = ["lifecycle", "policy", "tagging"];
 const LINES_IN_FINDING: usize = 10;
 
-/// The buckets and users that earlier starts imported. None is imported twice, because it may have
-/// been deleted here on purpose.
+/// The buckets and users that were imported when the server started earlier. None is imported
+/// twice, because it may since have been deleted here on purpose.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct State {
+    /// The id of MinIO's volume.
     deployment: String,
     /// Each imported bucket, with the differences to report to the operator.
     buckets: BTreeMap<String, Vec<String>>,
@@ -54,7 +55,7 @@ struct State {
     key_rights: BTreeMap<String, String>,
 }
 
-/// The id of the volume that earlier starts have imported, and its buckets.
+/// Returns the id of the volume that was imported when the server started earlier, and its buckets.
 pub(super) async fn already_imported(
     metadata: &Metadata,
 ) -> anyhow::Result<(Option<String>, Vec<String>)> {
@@ -149,8 +150,8 @@ impl Takeover {
         Ok(finding(&state))
     }
 
-    /// Stores the link to the volume. Writes only if it has changed, so that the start works on a
-    /// full disk.
+    /// Stores the link to the volume. Writes only if the link has changed, so that the server can
+    /// start on a full disk.
     async fn store_link(&self, admin: &Admin) -> anyhow::Result<()> {
         let secret = self
             .kms_key
@@ -180,7 +181,8 @@ impl Takeover {
         Ok(admin.metadata.put_link(LINK, settings, secret).await?)
     }
 
-    /// Starts another copy if MinIO has run again, or if the last copy ran out of space.
+    /// Starts another pass of the bucket's import if MinIO has run again, or if the last pass ran
+    /// out of space.
     async fn catch_up(&self, admin: &Admin, import: &Import) -> anyhow::Result<()> {
         let Some(facts) = &import.job.source.volume else {
             return Ok(());
@@ -190,7 +192,8 @@ impl Takeover {
         {
             return Ok(());
         }
-        // Reads show MinIO's new objects at once, so its new policy must apply at once too.
+        // Reads are served from MinIO's files, so they return its new objects at once. MinIO's new
+        // bucket policy must therefore apply at once too.
         let refreshed = admin.links.refresh_settings(import).await;
         refreshed
             .with_context(|| format!("can't take over the settings of bucket {}", import.name))?;
@@ -328,8 +331,9 @@ fn finding(state: &State) -> Option<Finding> {
     })
 }
 
-/// A private admin listener for the user importer, which is a client of the admin API. The real
-/// listener stays closed to health checks until S3 is served.
+/// A temporary admin listener on loopback for importing users, because the importer is a client of
+/// the admin API. The real admin listener can't be used: it must not answer health checks before S3
+/// is served.
 struct OwnListener {
     url: String,
     root: KeyPair,

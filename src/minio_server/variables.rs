@@ -1,4 +1,7 @@
-//! MinIO's settings, from its variables, its file of variables and its volume. Each is used, refused, or named in a warning.
+//! MinIO's settings, from its environment variables, its file of variables and its *volume* (the
+//! data that it left in the folders). Each setting is used, refused, or named in a warning.
+//!
+//! A *finding* is a problem that `holdfast admin status` reports.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -123,7 +126,8 @@ impl Variables {
         Ok(if allows_all { Vec::new() } else { origins })
     }
 
-    /// Applies the security settings that can change at any start.
+    /// Applies the security settings. They are not fixed when the store is created, and may change
+    /// with every restart.
     pub(super) fn apply_security_settings(&self, settings: &mut Settings) -> anyhow::Result<()> {
         settings.has_console &= self.switch("MINIO_BROWSER")? != Some(false);
         settings.s3.cors_origins = self.cors_origins()?;
@@ -171,8 +175,8 @@ impl Variables {
         Self::new(self.0.clone().into_iter().filter(|it| is_old(&it.0)))
     }
 
-    /// Returns a finding for each security setting that is not in force because the store ignores
-    /// the newer variables.
+    /// For a store from a release up to 0.20, which ignores the newer variables: returns a finding
+    /// for each security setting that is therefore not in force.
     pub(super) fn missing_protections(&self, next_step: &str) -> Vec<Finding> {
         let missing =
             self.treatments()

@@ -1,9 +1,10 @@
 //! Corrects the bucket policies that release 0.22 imported with more rights than they granted in
 //! MinIO.
 //!
-//! The first start of a later release reviews them once. A policy is corrected if it exactly
-//! matches that release's translation of MinIO's policy. Any other policy that may have the fault
-//! is reported until it is changed.
+//! They are reviewed once, when a later release first starts. A policy is corrected if it is
+//! exactly what release 0.22 made of MinIO's policy, so that no operator has edited it. Any other
+//! policy that may have the fault is *suspect*, and is reported in `holdfast admin status` until it
+//! is changed.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +91,8 @@ fn original(volume: &Volume, bucket: &str) -> Option<Value> {
 async fn correct(admin: &Admin, bucket: &str, policy: String) -> anyhow::Result<()> {
     let id = admin.metadata.bucket(bucket).await?.id;
     let import = admin.metadata.imports(Some(id)).await?.pop();
-    // An open import must record the change, or it would be taken for an operator's change.
+    // If the bucket's import is still in progress, let it refresh its record of the bucket's
+    // settings. Otherwise it would take the correction for a change by the operator.
     if let Some(import) = import.filter(|it| !it.job.phase.is_detached()) {
         let _repeated_by_its_next_pass = admin.links.refresh_settings(&import).await;
     }

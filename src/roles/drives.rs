@@ -62,8 +62,8 @@ impl Drives<'_> {
         }
     }
 
-    /// Starts the background workers that only this kind of drives needs. Returns the host through
-    /// which drives are added and removed at run time.
+    /// Starts the background workers that only this kind of drives needs. Returns the interface
+    /// through which drives are added and removed at run time.
     pub(super) fn start_host(
         self,
         context: &WorkerContext<'_>,

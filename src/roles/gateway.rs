@@ -203,8 +203,8 @@ impl Gateway {
         }
     }
 
-    /// Stops the gateway. All other clones of `blobs` must be dropped first, because the debt
-    /// reporter ends only with the last one.
+    /// Stops the gateway. All other clones of `blobs` must be dropped first, because the task that
+    /// records damage reports ends only when the last clone is dropped.
     pub(super) async fn stop(self) {
         drop((self.operations, self.blobs));
         if tokio::time::timeout(DAMAGE_REPORTS_DEADLINE, self.damage_reports)

@@ -1,7 +1,8 @@
 //! A gateway's report of its running reads, which it sends with each heartbeat.
 //!
 //! The workers that delete garbage use it to keep the data of deleted objects that are still being
-//! read. Long reads are listed by version, and all others are covered by one start time.
+//! read. For each long read, the report names the object version. For all other reads, it gives
+//! only the start time of the oldest.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -14,7 +15,8 @@ use uuid::Uuid;
 /// Makes the reports. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadsReporter {
-    /// Empty until the process has a data path, because its first heartbeat comes earlier.
+    /// The data path whose reads are reported. It is set later, because the process sends its first
+    /// heartbeat before it has a data path.
     blobs: Arc<OnceLock<Blobs>>,
     grace_ms: u64,
 }
@@ -33,7 +35,8 @@ impl ReadsReporter {
     }
 
     pub(crate) async fn report(&self, metadata: &Metadata) -> ReadsReport {
-        // A read from a standby finds versions that the leader has removed since.
+        // A read from a database standby can find object versions that the leader has already
+        // removed. So the standby's lag is added to the age of the oldest read.
         let standby = metadata.local_view(ReadMode::Local, None).await;
         let lag_ms = standby.map_or(0, |view| view.staleness.map_or(u64::MAX, millis));
         let now_ms = metadata.now_ms();

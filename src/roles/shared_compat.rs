@@ -17,7 +17,8 @@ const PERIOD: Duration = Duration::from_secs(5);
 pub(super) struct SharedCompat {
     pub(super) is_on: Arc<AtomicBool>,
     metadata: Metadata,
-    /// The relaxed checks, for the log. `None` if this process does not follow the setting.
+    /// The checks that the setting relaxes, as text for the log. `None` if this process sets
+    /// `minio_compat` itself.
     relaxed: Option<String>,
 }
 

@@ -33,7 +33,7 @@ use crate::start::Settings;
 /// The running background workers and their status handles.
 pub(crate) struct Worker {
     pub(crate) workers: Workers,
-    /// Writes the journal's last segment at shutdown.
+    /// Writes the last changes to the PostgreSQL journal at shutdown.
     journal: Option<JournalWriter>,
     pub(crate) upkeep: Arc<Maintenance>,
     pub(crate) placement: PlacementHandles,
@@ -47,7 +47,7 @@ pub(crate) struct Worker {
 pub(super) struct WorkerContext<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) settings: &'a Settings,
-    /// The workers read and write through its data path.
+    /// The workers read and write object data through this gateway.
     pub(super) gateway: &'a Gateway,
     pub(super) drives: Drives<'a>,
     /// The drives of this process's region.

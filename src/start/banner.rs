@@ -31,7 +31,7 @@ pub(crate) struct Banner {
     layout: Layout,
     /// Number of online drives that uploads need: while the server runs, and at startup.
     needed_drives: (usize, usize),
-    /// The protection that the store provides. Set once the roles have started.
+    /// The failures that the store survives. Set once the roles have started.
     pub(crate) protection_view: Option<ProtectionView>,
     drives: Vec<String>,
     offline: usize,
@@ -60,7 +60,8 @@ impl Banner {
         let system_disk = disk_of(Path::new("/")).ok();
         let (mut drives, mut offline) = (Vec::new(), 0);
         for drive in &prepared.drives {
-            // The mount point of a disk that is not mounted says nothing about that disk.
+            // Show no disk for an offline drive. Its folder may be an empty mount point, which is
+            // on another disk.
             let is_online = read_identity(&drive.path).is_ok_and(|it| it.drive == drive.id);
             let disk = file_systems.disk(drive.id).filter(|_| is_online);
             let note = match &disk {
@@ -226,7 +227,7 @@ impl Banner {
             Some(ListedBucket { name, is_new: true }) => {
                 format!("echo hello | {aws} cp - s3://{name}/hello.txt")
             }
-            // A pasted command must not overwrite anything.
+            // The bucket may hold data, and a pasted command must not overwrite anything.
             Some(ListedBucket { name, .. }) => format!("{aws} ls s3://{name}"),
         };
         // A request that is signed for another region is refused.
@@ -240,7 +241,9 @@ impl Banner {
     }
 }
 
-/// See [`Banner::needed_drives`]. With SQLite, the journal may need more drives than the fragments do.
+/// Returns how many online drives uploads need while the server runs, and how many at startup. With
+/// SQLite, each commit is also written to a journal on the drives, which may need more drives than
+/// the object's fragments do.
 async fn needed_drives(prepared: &Prepared, write_quorum: u8) -> (usize, usize) {
     let fragments = usize::from(write_quorum);
     let journal = journal_size::required(&prepared.metadata).await.ok();

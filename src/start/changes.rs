@@ -1,9 +1,10 @@
 //! The metadata commits that `serve` makes when it starts an existing store.
 //!
-//! With SQLite, each commit is first written to a *journal* on several drives. Nothing is committed
-//! before that journal runs. After a crash, a missing drive may have a commit that the database
-//! lacks, and another commit in its place would fork the history. With too few drives, the journal
-//! rejects commits. The server then starts read-only, and commits these changes as soon as it can.
+//! With SQLite, each commit is first written to a *journal* on several drives. These commits must
+//! wait until the journal runs. The reason is that after a crash, an offline drive may hold a last
+//! commit that the database lacks. A different commit in its place would give the drives two
+//! conflicting histories. With too few drives online, the journal rejects commits. The server then
+//! starts read-only, and commits these changes as soon as it can.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use super::first_start::DriveChanges;
 use super::root_key;
 use crate::start::drives::open;
 
-/// Interval between checks for writability, which read only memory. It is short, because encrypted
-/// writes fail until a new master key is recorded.
+/// Interval between checks of whether the store is writable. A check reads only memory. The
+/// interval is short, because encrypted writes fail until a new master key is recorded.
 const POLL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -66,8 +67,8 @@ impl StartupChanges {
         journal.is_some_and(|it| it.state == JournalState::Stopped)
     }
 
-    /// Commits the changes. This is idempotent. An ordinary start commits nothing, so it works on a
-    /// full disk.
+    /// Commits the changes. This is idempotent. If nothing has changed, it writes nothing, so the
+    /// server can start on a full disk.
     async fn commit(&self) -> anyhow::Result<()> {
         let metadata = &self.metadata;
         self.master_keys.admit().await?;

@@ -93,7 +93,8 @@ impl DataFolder {
         create_private_folder(&folder).with_context(|| format!("can't create {}", folder.display()))
     }
 
-    /// The marker file that records a finished first start.
+    /// Returns the marker file `DATA/store`, which exists once the store has been created
+    /// completely.
     pub(crate) fn marker(&self) -> Marker {
         Marker::in_folder(&self.root)
     }

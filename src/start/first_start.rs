@@ -1,6 +1,7 @@
-//! The first start, which turns an empty folder into a cluster, and later starts, which create
-//! nothing. After a crash at any point, the next start either completes the first start or fails
-//! with a clear message.
+//! The *first start* of a server, which creates a store in an empty folder, and later starts, which
+//! create nothing. Here even a single server's store is called a *cluster*, and has a cluster id.
+//! After a crash at any point, the next start either completes the first start or fails with a
+//! clear message.
 //!
 //! Each step is durable before the next begins:
 //! 1. the listed folders are linked, and one setting in the metadata fixes the cluster id, region,
@@ -10,8 +11,8 @@
 //!
 //! Only step 3 ends the first start. Until then no write has been acknowledged, so an empty folder
 //! may be formatted. After it, nothing is ever formatted: an empty folder is a missing drive. If
-//! the database does not know the drives' cluster, the start fails before anything is written. The
-//! real database was lost in that case, and a new one would make the drives' data unreadable for
+//! the database does not know the drives' cluster, the start fails before anything is written. In
+//! that case the real database was lost, and a new one would make the drives' data unreadable for
 //! good.
 
 use std::collections::BTreeMap;
@@ -285,8 +286,8 @@ pub(crate) async fn fix_settings(
 }
 
 /// Checks the folders just before they are formatted. After an interrupted first start, disks may
-/// have been unmounted, and the list may have been changed or omitted. If it was omitted, the links
-/// show which folders were meant.
+/// have been unmounted, and the list of `--drive` folders may have been changed or omitted. If it
+/// was omitted, the symbolic links in `DATA/drives` show which folders were meant.
 fn confirm_folders(
     data: &DataFolder,
     fixed: &FixedSettings,
@@ -393,9 +394,9 @@ pub(super) async fn drives(
     Ok((formatted, DriveChanges::default()))
 }
 
-/// Fails unless the data folder is the one whose drives the PostgreSQL database records. An
-/// embedded database is copied with its folder, which gives two independent stores. Two folders
-/// would share a PostgreSQL database.
+/// Fails unless the data folder is the one whose drives the PostgreSQL database records. Copying a
+/// folder with an embedded database gives two independent stores. With PostgreSQL, the copy and the
+/// original would share one database, and delete each other's objects.
 fn refuse_shared_metadata(
     data: &DataFolder,
     cluster: ClusterId,
@@ -430,8 +431,8 @@ fn refuse_shared_metadata(
 #[derive(Default)]
 pub(super) struct DriveChanges {
     adoption: Adoption,
-    /// The moved drives with their new paths, so that the next start does not search the folder
-    /// that this one was copied or moved from.
+    /// The drives whose paths changed because the data folder was copied or moved. Once they are
+    /// recorded, the server no longer looks for them in the old data folder.
     moved: Vec<Drive>,
 }
 

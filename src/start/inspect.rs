@@ -1,4 +1,4 @@
-//! Opens a stopped store for inspection. Nothing is created, formatted, swept or repaired.
+//! Opens a stopped store for inspection. Nothing is created, formatted, deleted or repaired.
 //!
 //! The only change is the database's own recovery when it is opened, which replays the log that the
 //! last process left.

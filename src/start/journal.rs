@@ -1,9 +1,9 @@
 //! Manages SQLite's *journal*: the log of all metadata commits that `serve` writes to several
 //! drives.
 //!
-//! At a start, a lost or outdated database is restored from it before anything is served. From then
-//! on every commit is written to it. Each drive keeps its copy in a [`FileStore`], a folder of
-//! small files.
+//! At startup, a lost or outdated database is restored from the journal before anything is served.
+//! From then on every commit is written to the journal. Each drive keeps its copy in a
+//! [`FileStore`], a folder of small files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -38,7 +38,8 @@ pub(crate) struct Prepared {
     pub(crate) store: Arc<LocalStore>,
     pub(crate) root: RootKey,
     pub(crate) master_keys: Arc<MasterKeys>,
-    /// Set if the store is read-only: see [`StartupChanges::apply`].
+    /// If the store is read-only, the task that commits the startup changes later. See
+    /// [`StartupChanges::apply`].
     pub(crate) deferred_changes: Option<AbortOnDropHandle<()>>,
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -84,9 +85,9 @@ pub(crate) async fn prepare(
         metadata.close().await;
         metadata = open_metadata(&config, fixed.region.clone(), &clock, &database).await?;
     }
-    // Lock the database only now, because the lock belongs to the handle, which may just have been
-    // replaced. Before this point only the fixed settings were written, and of several concurrent
-    // starts the first one sets them.
+    // Lock the database only now, because the lock belongs to the `metadata` handle, which may just
+    // have been reopened. That is safe: so far only the fixed settings were written, and if several
+    // servers start at once, the first one sets them.
     let database_lock = metadata.serve_exclusively().await?;
     relocation::admit(&metadata, &data).await?;
     let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;
@@ -173,7 +174,8 @@ async fn master_keys(
     Ok(keys)
 }
 
-/// Space reserved for tens of thousands of deletes when the metadata's disk is full.
+/// Disk space that the metadata database reserves, so that objects can still be deleted when its
+/// disk is full. It is enough for tens of thousands of deletes.
 const METADATA_RESERVE: u64 = 32 << 20;
 
 async fn open_metadata(

@@ -30,15 +30,16 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With little memory, replaces the process by one whose allocator has fewer arenas. To be called
-/// before the process has done anything else.
+/// If the process has less than 2 GiB of memory, restarts it (with `exec`) so that glibc's
+/// allocator uses fewer arenas. Must be called before the process has done anything else.
 ///
-/// glibc keeps freed memory in up to eight arenas for each core, and reuses it only within an arena.
-/// That doubled the peak of `serve` on two cores. Safe code can set their number only through the
-/// environment, which glibc reads at the start.
+/// glibc keeps freed memory in up to eight arenas for each core, and reuses it only within an
+/// arena. That doubled the peak memory of `serve` on two cores. Safe code can set the number of
+/// arenas only through an environment variable, which glibc reads when the process starts.
 pub(crate) fn limit_arenas() {
     const ARENAS: &str = "MALLOC_ARENA_MAX";
-    // glibc removes its own variable from a program with file capabilities.
+    // Prevents an endless loop of restarts. `ARENAS` can't do that, because glibc removes it from
+    // the environment of a program with file capabilities.
     const RESTARTED: &str = "_HOLDFAST_RESTARTED";
     let memory_bytes = memory::available_bytes();
     let is_set = |name| std::env::var_os(name).is_some();
@@ -86,8 +87,9 @@ pub(crate) fn raise_file_limit() {
     }
 }
 
-/// Makes glibc keep freed socket read buffers instead of faulting them in again, which costs 9% of
-/// a large PUT. glibc trims a heap only above twice the largest mapped block freed so far; see
+/// Makes glibc keep freed socket read buffers instead of returning them to the kernel. Faulting
+/// them in again costs 9% of a large PUT. glibc shrinks a heap only when its free space exceeds
+/// twice the largest mapped block freed so far, so this allocates and frees one block of 4 MiB. See
 /// `mallopt(3)`.
 fn raise_trim_threshold() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
@@ -104,9 +106,9 @@ pub(crate) fn limits_of_part(parts: u64) -> Limits {
     Limits::for_process(files / parts, memory::available_bytes() / parts)
 }
 
-/// Returns the limits for a storage node. A rejected request counts as a drive failure, and each
-/// request holds only one block, so a small node accepts up to four times as many requests as a
-/// gateway.
+/// Returns the limits for a storage node. With little memory, a node accepts up to four times as
+/// many requests as a gateway would. It can afford that, because each request holds only one block.
+/// It also needs to, because gateways treat a rejected request as a drive failure.
 pub(crate) fn node_limits(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let memory_bytes = memory::available_bytes() / parts;

@@ -249,8 +249,9 @@ impl Relocation<'_> {
     }
 }
 
-/// Accepts a copied database as the store's own, if a move was interrupted after it had switched to
-/// the copy. Must be called before the database is changed.
+/// Finishes a move into PostgreSQL that was interrupted after the switch: the database is still
+/// flagged as a copy, and this makes it the store's own. Fails if the move was interrupted before
+/// the switch. Must be called before the database is changed.
 pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
     if metadata.is_embedded() || !metadata.is_copy().await? {
         return Ok(());
@@ -325,8 +326,9 @@ impl StoppedStore {
         })
     }
 
-    /// Runs the startup steps that precede the first request. Only a running journal shows that an
-    /// embedded database is current.
+    /// Runs the steps that a server runs before its first request. An embedded database is known to
+    /// be up to date only once its journal runs, so this fails if too few drives are online for
+    /// that.
     async fn start(&self, metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
         if metadata.is_embedded() {
             journal::start(metadata, &self.drives, self.fixed.cluster).await?;
@@ -341,8 +343,8 @@ impl StoppedStore {
         self.changes.record(metadata, data.root()).await
     }
 
-    /// Fails if too few drives can record the move, because the outdated journal on the offline
-    /// drives would be trusted later.
+    /// Fails if too few drives are online to record the move in the journal. Otherwise a later
+    /// start could find only drives that missed it, and restore outdated metadata from them.
     fn refuse_too_few(&self) -> anyhow::Result<()> {
         let file_stores = self.drives.file_stores(FileStoreFolder::Metadata);
         let writable = file_stores

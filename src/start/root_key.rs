@@ -1,12 +1,15 @@
-//! The root key. It comes from the environment, or is generated once and kept in a file that only
-//! its owner can read.
+//! The root key: the administrator's access key. It comes from the environment, or is generated
+//! once and kept in a file that only its owner can read.
 //!
-//! There is one root key at a time, and the environment takes precedence. A changed secret or
-//! access key there takes effect at the next start, and the former root key stops working. Requests
-//! are checked against the key's row in the metadata. The file is written before that row, so a
-//! crash in between leaves a key that the next start finds and records. In a cluster, a process
-//! that still has a former root key changes nothing. The row's secret is encrypted, but a process
-//! that was started with the current root key needs no master key to use it.
+//! There is one root key at a time, and the environment takes precedence over the file. A changed
+//! secret or access key there takes effect at the next start, and the former root key stops
+//! working. In a cluster, a process that is still configured with a former root key does not bring
+//! it back.
+//!
+//! Requests are checked against the key's row in the metadata. The file is written before that row,
+//! so a crash in between leaves a key that the next start finds and records. The secret in the row
+//! is encrypted with a master key. A process that was started with the current root key already has
+//! the secret, so it can use it even without the master key.
 
 use std::fs;
 use std::io::{self, Write};
@@ -78,9 +81,9 @@ fn from_variables(
     }
 }
 
-/// Whether a key in the environment is meant for the store `cluster`. A shell that has loaded
-/// another store's `root-key.env` has a key that is not, and that would otherwise replace this
-/// store's.
+/// Whether a root key in the environment is meant for the store `cluster`. It is not if the shell
+/// has loaded another store's `root-key.env`. Without this check, that key would replace this
+/// store's root key.
 pub(crate) fn environment_key_is_for(cluster: ClusterId) -> bool {
     let store = std::env::var(STORE).unwrap_or_default();
     let is_for_this_store = store.is_empty() || store == cluster.to_string();
@@ -110,7 +113,8 @@ pub(crate) fn check_key_location(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reports a key file on the disk of a drive. Scripts may read it, so only the operator can remove it.
+/// Returns a warning for `holdfast admin status` if the key file is on the same disk as a drive.
+/// The file is not removed automatically, because scripts may read it.
 pub(crate) fn finding(prepared: &Prepared, settings: &Settings) -> Option<Finding> {
     let (Source::Existing(file) | Source::Created(file)) = &prepared.root.source else {
         return None;
@@ -170,7 +174,8 @@ pub(super) async fn record(metadata: &Metadata, root: &AccessKey) -> Result<(), 
     Ok(())
 }
 
-/// Gives this root key the effect of [`record`] while the store is read-only. The operator needs it to replace lost drives.
+/// Like [`record`], but only in memory, for when the store is read-only. The operator needs a
+/// working root key then, to replace the lost drives.
 pub(super) async fn use_unrecorded(
     metadata: &Metadata,
     root: &AccessKey,
@@ -214,7 +219,8 @@ pub(crate) fn row(root: &KeyPair, now_ms: u64) -> AccessKey {
     )
 }
 
-/// Whether `root` is the only root key already. Then the start writes nothing, so it works on a full disk too.
+/// Whether `root` already is the only root key. Then nothing needs to be written, so the server can
+/// start on a full disk.
 async fn is_recorded(metadata: &Metadata, root: &AccessKey) -> Result<bool, MetadataError> {
     let mut roots = metadata.keys().await?;
     roots.retain(is_root_key);
@@ -223,7 +229,8 @@ async fn is_recorded(metadata: &Metadata, root: &AccessKey) -> Result<bool, Meta
         return Ok(false);
     }
     match metadata.key_secret(&root.access_key).await {
-        // The fingerprint differs, so the secret does too.
+        // The stored secret can't be decrypted. If it were the secret of `root`, the metadata would
+        // have recognized it by its fingerprint without decrypting, so it differs.
         Err(MetadataError::Secret(_)) => Ok(false),
         secret => Ok(secret?.as_ref() == Some(&root.secret_key)),
     }

@@ -1,6 +1,8 @@
-//! Counts how often a server has started after a crash. A file in the data folder exists from its start to its clean stop.
+//! Counts how often a server has started after a crash. A file in the data folder exists from the
+//! server's start to its clean stop, so finding it at startup reveals a crash.
 //!
-//! The file lists the times of the recent unclean restarts, in milliseconds. It is not synced: a power cut may miscount by one.
+//! The file lists the times of the recent unclean restarts, in milliseconds. It is not synced: a
+//! power cut may miscount by one.
 
 use std::path::{Path, PathBuf};
 use std::{fs, thread};

@@ -33,8 +33,9 @@ pub(crate) struct S3Settings {
     pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
     pub(crate) new_bucket_ownership: ObjectOwnership,
-    /// The settings to use while the cluster-wide setting, which `holdfast admin apply` stores,
-    /// enables `minio_compat`. `None` if this process sets it explicitly.
+    /// An alternative set of these settings, with `minio_compat` on. It applies while the
+    /// cluster-wide `minio_compat`, which `holdfast admin apply` stores, is on. `None` if this
+    /// process sets `minio_compat` itself.
     pub(crate) with_shared_compat: Option<Box<S3Settings>>,
 }
 

@@ -1,8 +1,9 @@
-//! The resolved settings of a start. The order of precedence is flag, environment, file, default.
+//! The resolved settings of a server process. The order of precedence is flag, environment, file,
+//! default.
 //!
-//! The settings that the first start fixes (layout, drives, region) stay `None` here unless they
-//! were given explicitly. A later start without flags thus uses the recorded values, and one with
-//! different flags fails instead of ignoring them.
+//! Some settings (layout, drives, region) are fixed by the *first start*, which creates the store.
+//! They stay `None` here unless they were given explicitly. A later start without flags thus uses
+//! the recorded values, and one with different flags fails instead of ignoring them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -65,7 +66,7 @@ pub(crate) struct Settings {
     pub(crate) requested: RequestedSettings,
     /// Buckets that `serve` creates if they do not exist.
     pub(crate) buckets: Vec<String>,
-    /// The bucket policies that some of them are created with.
+    /// The bucket policies with which some of those buckets are created, by bucket name.
     pub(crate) bucket_policies: BTreeMap<String, String>,
     /// The root key, if it comes from MinIO's variables.
     pub(crate) minio_key: Option<KeyPair>,
@@ -73,7 +74,7 @@ pub(crate) struct Settings {
     pub(crate) minio_kms_key: Option<StaticKey>,
     /// The folders that `holdfast server` was given. Empty for `serve`.
     pub(crate) server_folders: Vec<PathBuf>,
-    /// How the start may recover a database that is lost, damaged or outdated.
+    /// How the server may recover a database that is lost, damaged or outdated.
     pub(crate) restore: Permission,
 }
 
@@ -88,8 +89,9 @@ pub(crate) struct RequestedSettings {
     /// Whether drives may share a disk with each other or with the system.
     pub(crate) shared_disk: bool,
     pub(crate) region: Option<Region>,
-    /// The value of HOLDFAST_REGION. It applies only at the first start, because earlier releases
-    /// ignored it and their stores may have a different region.
+    /// The value of HOLDFAST_REGION. Unlike `region`, it is ignored if it differs from an existing
+    /// store's region, because earlier releases did not read it and may have created the store with
+    /// another.
     pub(crate) region_variable: Option<Region>,
 }
 
@@ -179,7 +181,9 @@ impl Settings {
             s3,
             alerts: config.alerts,
             audit: config.audit,
-            // A worker needs the key service only for links, and may share its file with gateways that have the keys.
+            // A worker needs the key service only to replicate objects to other buckets. It may
+            // share its configuration file with gateways without having their key files, so for a
+            // worker this is only a warning.
             kms: if config.kms.is_optional
                 && let Err(error) = config.kms.service()
             {

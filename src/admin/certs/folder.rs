@@ -164,7 +164,8 @@ impl CertsFolder {
             if self.certificate(holder)?.is_none() {
                 self.issue(&authority, holder)?;
             }
-            // `cluster init` must work during the replacement of an expired authority.
+            // An expired authority can't create a renewer. Skip that instead of failing, because
+            // `cluster init` must work while an expired authority is being replaced.
             if authority.certificate().ends > super::now() {
                 add_renewer(&authority, holder)?;
             }
@@ -206,8 +207,9 @@ impl CertsFolder {
         write(&files.cert, &issued.certificate, PUBLIC)
     }
 
-    /// Returns a serial number and those of its predecessors. A machine that never received the
-    /// newer files still renews an older certificate.
+    /// Returns a certificate's serial number and those of the certificates that it replaced. All of
+    /// them must be revoked together, because a machine that never received the newer files still
+    /// uses an older certificate, and has it renewed.
     fn with_predecessors(&self, serial: String) -> anyhow::Result<Vec<String>> {
         let (mut serials, replaced) = (vec![serial], self.read(REPLACED)?.unwrap_or_default());
         // The newest line comes first.

@@ -1,7 +1,9 @@
-//! The holder of a certificate, and the location of its files.
+//! The *holder* of a certificate, which is a node, gateway or worker, and the location of its
+//! files.
 //!
-//! A process's folder has one holder. A machine's folder has two, because a node needs a server
-//! certificate and a gateway a client certificate. Every release accepts these two kinds.
+//! A process's folder has one holder. A machine's folder has two, because its storage node needs a
+//! server certificate and its gateway a client certificate. One combined certificate would be a new
+//! kind, and older releases accept only these two.
 
 use std::path::{Path, PathBuf};
 

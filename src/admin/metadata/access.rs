@@ -40,7 +40,9 @@ pub(super) struct Plan {
     pub(super) report: String,
 }
 
-/// Where `recover-backup` puts the journal's newest state when it recovers an earlier one into `image`.
+/// Returns the path of a second file beside `image`. When `recover-backup` recovers an earlier
+/// state into `image`, it writes the newest state of the journal (the continuous backup on the
+/// drives) there.
 pub(in crate::admin) fn newest_beside(image: &Path) -> PathBuf {
     image.with_added_extension("newest")
 }

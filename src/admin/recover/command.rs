@@ -168,7 +168,8 @@ fn choose_point<'p>(
         });
     }
     let has_chosen = args.latest || args.id.is_some() || args.until.is_some();
-    // A point caused by `restore` or `claim-drives` already reflects the operator's choice.
+    // A restore point needs no choice if the operator has confirmed the loss of rows, or caused it
+    // with `restore` or `claim-drives`.
     let is_decided = |it: &RestorePoint| !it.is_open || it.cause == Cause::Replaced;
     if has_chosen || points.iter().all(is_decided) {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! `--alert-webhook`. The URL is a secret, so it goes into the environment file and not into the plan.
+//! `cluster init --alert-webhook`, which sets the URL that problems are posted to. The URL is a
+//! secret, so it goes into the environment file and not into `plan.toml`.
 
 use std::path::Path;
 

@@ -113,7 +113,8 @@ fn lock(out: &Path) -> anyhow::Result<File> {
          first. If the folder is lost, `holdfast cluster recover MACHINE` rebuilds it"
     );
     let folder = File::open(out).with_context(|| format!("can't open {name}"))?;
-    // Some network file systems don't support locks. Each machine also has its own lock.
+    // Continue if locking fails, because some network file systems don't support it. Each machine
+    // also has its own lock.
     if let Err(std::fs::TryLockError::WouldBlock) = folder.try_lock() {
         bail!("another `holdfast cluster apply` is using {name}");
     }
@@ -158,10 +159,11 @@ impl<'a> Run<'a> {
                 || targets.iter().any(Target::is_installed),
             "no machine is installed, so there is no database to join: add --new-database"
         );
-        // A machine that the last run broke comes first, so that the same change breaks no other.
-        // Machines that are down or have missed a change come next, because the others may have to
-        // wait for them. After a takeover, the surviving database server must learn of the new
-        // servers before they learn of it.
+        // A machine that the last run broke comes first: if the change is still faulty, the run
+        // stops there and breaks no other. Next come machines that are down or have missed a
+        // change, because the others may not restart without them. Database servers come before
+        // other machines, because after a manual failover the surviving server must learn of the
+        // new servers before they learn of it.
         targets.sort_by_key(|it| {
             let is_up = it.is_running() || it.machine.is_witness();
             (

@@ -2,9 +2,9 @@
 //! machines.
 //!
 //! etcd and Patroni accept commands from anyone with a certificate from their authority, so that
-//! authority is separate from the one for Holdfast's own processes. It signs once, and its key is
-//! then discarded. Servers that are added later get an additional authority, and `authority.pem`
-//! holds all of them.
+//! authority is separate from the one for Holdfast's own processes. It signs the servers'
+//! certificates once, and its key is then discarded. Servers that are added later therefore get an
+//! additional authority, and `authority.pem` holds all of them.
 
 pub(super) mod replacement;
 
@@ -76,7 +76,8 @@ impl DatabaseSecrets {
         &self.0
     }
 
-    /// Writes certificates for the servers that have none, or that reuse the name of a forgotten server.
+    /// Writes certificates for the servers that have none. A server that reuses a name in
+    /// `forgotten` (former servers dropped with `--forget`) gets a new one too.
     pub(super) fn add_servers(
         &self,
         folder: &Path,
@@ -102,13 +103,15 @@ impl DatabaseSecrets {
         Ok(())
     }
 
-    /// Returns the replacement state, which [`Self::read`] has validated.
+    /// Returns the progress of replacing the database's secrets. [`Self::read`] has validated its
+    /// file.
     fn replacement(&self) -> Replacement {
         let text = self.0.get(replacement::FILE).map(String::as_str);
         Replacement::parse(text).unwrap_or_default()
     }
 
-    /// The plan that the programs of `packaging/database` read.
+    /// Returns the content of [`MEMBERSHIP`]: the planned and former database servers, as JSON for
+    /// the programs in `packaging/database`.
     fn membership(&self, plan: &Plan, machine: &Machine) -> String {
         let server = |it: &Machine, shared_site: bool| json!({"name": it.name, "host": it.host(), "site": it.region, "shared_site": shared_site});
         let mut planned = plan.database_machines();
@@ -147,7 +150,8 @@ impl DatabaseSecrets {
         }
     }
 
-    /// No value contains `@` or needs quoting: names are validated, and the rest is generated.
+    /// Returns the placeholders of the templates with their values. No value contains `@` or needs
+    /// quoting: names are validated, and the rest is generated.
     fn template_values(&self, plan: &Plan, machine: &Machine) -> [(&'static str, String); 14] {
         let [holdfast, superuser, replication] = PASSWORDS.map(|it| self.0[it].trim().to_owned());
         let rules = |it: &Machine| {
@@ -204,8 +208,9 @@ pub(super) fn url(plan: &Plan, secrets: &DatabaseSecrets) -> String {
     )
 }
 
-/// Returns `url` with the planned servers as its hosts. A joining server reads `application_name`
-/// to check that all machines know about it.
+/// Returns `url` with the planned servers as its hosts, and with the revision of that list in
+/// `application_name`. A joining server reads the names of the connections to check that all
+/// machines know about it.
 pub(super) fn with_servers(url: &str, plan: &Plan) -> Option<String> {
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let (user, rest) = address.rsplit_once('@')?;

@@ -1,4 +1,5 @@
-//! How clients reach the cluster: HTTPS, `--address` and `--minio-compat`.
+//! The options of `cluster init` for the *edge*, which is how clients reach the cluster: HTTPS,
+//! `--address` and `--minio-compat`.
 
 mod address;
 mod balancer;
@@ -169,8 +170,8 @@ impl Edge {
             })
         };
         let [cert, key] = &args.https[..] else {
-            // The saved certificate may have expired. A new machine fetches the current one from
-            // the others before it serves S3.
+            // Don't check the saved certificate's expiry. A new machine fetches the current
+            // certificate from the others before it serves S3.
             let saved = self.https.then(|| read(&out.join(PAIR), &out.join(PAIR)));
             return saved
                 .transpose()

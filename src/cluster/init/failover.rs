@@ -19,9 +19,10 @@ pub(super) fn add_files(files: &mut Files) {
     );
 }
 
-/// Returns etcd's timing settings. Its defaults suit a local network. Its manual recommends a
-/// heartbeat of about one round trip, and an election timeout of ten. These values allow 200 ms,
-/// and keep an election within Patroni's `retry_timeout`.
+/// Returns etcd's timing settings for several sites, because its defaults suit only a local
+/// network. Its manual recommends a heartbeat of about one round trip, and an election timeout of
+/// ten round trips. These values allow a round trip of 200 ms, and keep an election within
+/// Patroni's `retry_timeout`.
 pub(super) fn etcd_timing(plan: &Plan) -> &'static str {
     match plan.has_database_sites() {
         true => {

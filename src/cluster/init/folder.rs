@@ -33,9 +33,11 @@ impl Files {
         self.0.insert(path.to_owned(), text.to_owned());
     }
 
-    /// Writes the files, and returns whether the machine must be reinstalled. Changes to three
-    /// files don't count: the cluster file, which is applied from one machine only; the copy of the
-    /// plan; and [`MEMBERSHIP`], whose changes other than a new node also show in other files.
+    /// Writes the files, and returns whether the machine must be reinstalled.
+    ///
+    /// Changes to three files don't count. The cluster file is applied from one machine only. The
+    /// copy of the plan is not a setting. A change of [`MEMBERSHIP`] also shows in other files,
+    /// unless it only adds a node.
     fn write(&self, folder: &Path) -> anyhow::Result<bool> {
         let mut is_changed = false;
         for (path, text) in &self.0 {
@@ -171,15 +173,16 @@ certs = "/etc/holdfast/peers"
     )
 }
 
-/// Returns a pool size per machine such that all pools fit within the database's connection limit.
-/// It shrinks only by halves, because each change restarts every machine.
+/// Returns the size of each machine's connection pool, such that all pools fit within the
+/// database's connection limit. The size is halved when necessary instead of being fitted exactly,
+/// because each change of it restarts every machine.
 fn connections(plan: &Plan) -> usize {
-    // A process opens two connections beside its pool. Patroni and the operator need some too.
-    // With several sites, it has a second pool for reads in its own region.
+    // With several sites, a process has a second pool for reads in its own region. Each pool counts
+    // with two extra connections, and 20 are left for Patroni and the operator.
     let pools = plan.nodes().len() * (1 + usize::from(plan.has_database_sites()));
     let fits = |pool: &usize| (pool + 2) * pools + 20 <= MAX_CONNECTIONS;
     match plan.database_machines().is_empty() {
-        // An existing server often has PostgreSQL's default limit of 100.
+        // The user's own database server often has PostgreSQL's default limit of 100 connections.
         true => 16,
         false => [32, 16, 8].into_iter().find(fits).unwrap_or(4),
     }

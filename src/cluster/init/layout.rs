@@ -1,8 +1,9 @@
 //! Proposes a layout for a set of machines, and reports which failures it survives.
 //!
-//! The results come from [`WhatIf`], which runs the real placement code and also serves
-//! `admin policy check`. The policy protects nodes or zones: an acknowledged write must survive the
-//! loss of any one of them. Drive sizes are unknown here, so all drives count as equal.
+//! The results come from [`WhatIf`], which runs the real placement code and also serves `admin
+//! policy check`. The policy protects nodes or zones: an acknowledged write must survive the loss
+//! of any one of them. Drive sizes are unknown here, so all drives count as equal. A *layout* is
+//! `K+M` (erasure coding with K data and M parity fragments) or `copies:N`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,10 +23,12 @@ const CANDIDATES: [&str; 9] = [
     "8+3", "6+3", "4+2", "5+3", "3+2", "4+3", "3+3", "2+2", "copies:3",
 ];
 
-/// For three zones. Unlike the cheaper 6+3, it has a fragment to spare while a whole site is down.
+/// The layout for three zones. With one zone down, it still has a fragment more than a read needs,
+/// which the cheaper 6+3 does not.
 const THREE_ZONES: &str = "7+5";
 
-/// Divisible by every width up to 12, so that layouts of equal cost get exactly equal capacity.
+/// The assumed size of every drive. It is divisible by every fragment count up to 12, so that
+/// layouts of equal cost get exactly equal capacity.
 const DRIVE_BYTES: u64 = 27_720 << 20;
 
 /// Parses `--protect`.
@@ -113,7 +116,8 @@ impl<'a> Topology<'a> {
             return wide;
         }
         let suitable = candidates.into_iter().filter(is_suitable);
-        // Of equal elements, `max_by_key` returns the last.
+        // `max_by_key` returns the last of equal elements, so reverse the list to prefer the
+        // earlier candidate.
         let best = suitable
             .rev()
             .max_by_key(|&layout| self.capacity_bytes(layout));
@@ -212,8 +216,9 @@ impl<'a> Topology<'a> {
         combinations
     }
 
-    /// Returns the drives of two machines of each kind. They represent all other drives, because
-    /// checking every pair would take minutes in a cluster of a hundred machines.
+    /// Returns the drives of two machines of each kind, where a kind has the same zone, number of
+    /// drives and database role. Failures are simulated only for these, because checking every pair
+    /// would take minutes in a cluster of a hundred machines.
     fn sample_drives(&self) -> BTreeSet<DriveId> {
         let mut seen = BTreeMap::new();
         let mut samples = BTreeSet::new();
@@ -229,8 +234,9 @@ impl<'a> Topology<'a> {
         samples
     }
 
-    /// A commit is stored on two servers, so at most one may fail. The database servers do not use
-    /// the drives.
+    /// Whether the database survives these failures. A commit is stored on two servers, so at most
+    /// one server may fail. A failed drive does not count, because the database is not on the
+    /// drives.
     fn database_survives(&self, failed: &[Unit]) -> bool {
         let is_down = |machine: &&Machine| {
             failed.iter().any(|unit| match unit.kind {

@@ -11,8 +11,8 @@ use holdfast_net::peers::{Peer, PeerRole};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
-/// The zone of all machines if none is given. An offline zone is repaired only after a day, so a zone for each
-/// machine would delay every repair.
+/// The one zone that all machines share if none is given. The data of an offline zone is repaired
+/// only after a day, so a zone for each machine would delay every repair.
 pub(super) const DEFAULT_ZONE: &str = "default";
 
 /// The site of a witness. No region may have this name.
@@ -23,7 +23,7 @@ pub(super) const WITNESS: &str = "witness";
 pub(super) struct Machine {
     pub(super) name: String,
     pub(super) address: IpAddr,
-    /// [`WITNESS`] for a witness.
+    /// The machine's region, or [`WITNESS`] for a witness.
     pub(super) region: Region,
     pub(super) zone: String,
     pub(super) drives: Vec<String>,

@@ -25,8 +25,9 @@ pub(super) fn revoke_removed(certs: &CertsFolder, names: &[String]) -> anyhow::R
     Ok(text)
 }
 
-/// Updates the file `revision` in a machine's certificate folder: a number that rises with each change, and a digest.
-/// With it, `install.sh` from an older folder can't undo a revocation or the replacement of the authority.
+/// Updates the file `revision` in a machine's certificate folder: a number that rises with each
+/// change, and a digest of the files. `install.sh` compares the number, so that installing an older
+/// copy of the folder can't undo a revocation or the replacement of the authority.
 pub(super) fn write_revision(folder: &Path) -> anyhow::Result<()> {
     let mut digest = Sha256::new();
     for name in ["authority.pem", "cert.pem", "gateway-cert.pem", "revoked"] {

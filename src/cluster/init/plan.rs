@@ -24,9 +24,10 @@ use crate::admin::certs::folder::{PRIVATE, read, write_changed};
 pub(super) struct Plan {
     /// The cluster's id, which lets a machine reject the folder of another cluster.
     pub(super) id: Uuid,
-    /// The first region, for which all clients may sign.
+    /// The region in which the cluster is created. Clients of every region may sign their requests
+    /// for it.
     pub(super) region: Region,
-    /// The region that `--leader` named.
+    /// The preferred region for the database's leader, from `--leader`.
     pub(super) leader: Option<Region>,
     #[serde(with = "layout_as_text")]
     pub(super) layout: Layout,

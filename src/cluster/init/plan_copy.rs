@@ -1,9 +1,13 @@
-//! The copy of the folder that each machine keeps, and the history that orders these copies.
+//! The copy of the *folder* that each machine keeps, and the history that orders these copies. The
+//! folder is the output of `cluster init`: the cluster's plan, its keys and each machine's files.
+//! `cluster recover` rebuilds a lost folder from the copies.
 //!
 //! A machine's copy has the plan, and only those secrets that grant no rights beyond what the
-//! machine already has. No copy has an authority's key. The history lists a digest of each state of
-//! the folder, oldest first. A folder may change a machine only if its history extends that of the
-//! machine's copy. An old backup or a second operator's folder therefore can't undo a change.
+//! machine already has. No copy has a root authority's key.
+//!
+//! The *history* lists a digest of each state of the folder, oldest first. A folder may change a
+//! machine only if its history extends that of the machine's copy. An old backup or a second
+//! operator's folder therefore can't undo a change.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -65,8 +69,9 @@ impl PlanCopy {
         Plan::parse(text.with_context(|| format!("/{ON_MACHINE} has no plan"))?)
     }
 
-    /// Returns the copy for one machine. Any certificate from the database's authority gives full
-    /// access to the database, so a server may also keep those of the other servers.
+    /// Returns the copy for one machine. Only a database server gets the database's secrets. It may
+    /// have the other servers' keys too, because its own certificate already gives full access to
+    /// the database. A witness, which runs only the database, gets none of Holdfast's keys.
     pub(super) fn text_for(&self, machine: &Machine) -> anyhow::Result<String> {
         let mut copy = self.clone();
         copy.files.retain(|path, _| match path.split_once('/') {

@@ -1,8 +1,8 @@
-//! `holdfast cluster recover`: rebuilds a lost folder from the copies on the machines, without
-//! changing any machine.
+//! `holdfast cluster recover`: rebuilds the lost output folder of `cluster init` from the copies on
+//! the machines, without changing any machine.
 //!
-//! No machine has the key of the authority. The folder gets a new authority, which `cluster apply`
-//! then distributes.
+//! No machine has the key of the cluster's certificate authority. So the folder gets a new
+//! authority, which `cluster apply` then distributes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -166,8 +166,8 @@ fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
             sources[0].name
         );
     }
-    // Merge all machines' files, because they differ halfway through a replacement of the
-    // authority.
+    // Merge the trusted authorities and revocations of all machines, because they differ halfway
+    // through a replacement of the authority.
     let authorities = distinct(
         sources
             .iter()
@@ -197,7 +197,8 @@ fn with_keys_in_use(environment: &str, sources: &[Source]) -> String {
             environment = with_variable(&environment, name, &shell_word(&value));
         }
     }
-    // Halfway through a rotation, the longest list has the newest key first.
+    // Halfway through a rotation of the master key, only some machines have the new key. Take the
+    // longest list first, which begins with that key.
     used.sort_by_key(|it| std::cmp::Reverse(master_keys(it).len()));
     let listed = Vec::from_iter(used.into_iter().flat_map(master_keys));
     let keys = distinct(listed.iter().map(String::as_str));

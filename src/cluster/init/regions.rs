@@ -1,4 +1,7 @@
-//! The regions of a plan: which combinations are valid, and the layout of each.
+//! The regions in the plan of `cluster init`: which combinations of machines are valid, and the
+//! layout (erasure code or number of copies) of each region.
+//!
+//! A *witness* is a machine at a third site that runs only the database.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;

@@ -200,8 +200,8 @@ fn layout_advice(
     }
 }
 
-/// Warns if a few machines have unequal drive counts. With so few, even the smallest machine stores
-/// a fragment of every object.
+/// Warns if the machines have unequal numbers of drives, and there are no more machines than an
+/// object has fragments. Then even the smallest machine stores a fragment of every object.
 fn unequal_machines(layout: Layout, machines: &[Machine]) -> Option<String> {
     let smallest = machines.iter().min_by_key(|it| it.drives.len())?;
     let is_larger = |it: &Machine| it.drives.len() > smallest.drives.len();
@@ -284,6 +284,7 @@ pub(super) fn next_steps(
             "  scp -r {folder} {host}: && ssh -t {address} sudo {name}/install.sh\n"
         ));
     }
+    // Print the `--finish` step for any former server, not only for those that this run removes.
     // The servers that an earlier run took out may not have left yet.
     let changes = &plan.server_changes;
     let servers_change = saved.is_some_and(|it| it.server_changes.revision != changes.revision);
@@ -325,8 +326,8 @@ pub(super) fn next_steps(
     text
 }
 
-/// The machines on which the cluster file is applied: one in each region that changed, and in the first region,
-/// which adds the others.
+/// Returns the machines on which to run `holdfast admin apply`: one in each region that changed.
+/// The first region always has one, because it adds the other regions.
 fn appliers<'a>(plan: &'a Plan, changed: &[&Machine]) -> Vec<&'a Machine> {
     let mut regions = plan.regions();
     regions.sort_by_key(|it| **it != plan.region);

@@ -26,7 +26,7 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// `out` must have passed [`check_unused`].
+    /// Generates all secrets of a new cluster in `out`, which must have passed [`check_unused`].
     pub(super) fn create(out: &Path, plan: &Plan, url: Option<&str>) -> anyhow::Result<()> {
         create_private_folder(out)?;
         crate::start::ignore_in_git(out);
@@ -49,7 +49,8 @@ impl Secrets {
         write_changed(&out.join(ENVIRONMENT), &text, PRIVATE)
     }
 
-    /// `url` is the value of `--database`, which may be repeated but not changed.
+    /// Reads the secrets from `out`. `url` is the value of `--database`, which a later run may
+    /// repeat but not change.
     pub(super) fn read(out: &Path, plan: &Plan, url: Option<&str>) -> anyhow::Result<Self> {
         read_existing(&out.join(CERTS).join("authority-key.pem"))?;
         let has_database = !plan.database_machines().is_empty();

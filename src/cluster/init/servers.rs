@@ -1,8 +1,9 @@
 //! Chooses the machines that run the database, and remembers those that ran it before.
 //!
-//! Patroni lets any standby confirm a commit. With several sites, each site therefore has exactly
-//! one server. Every acknowledged commit is then stored at two sites, and with three sites etcd
-//! keeps its majority if any one is lost.
+//! Patroni lets any one standby confirm a commit. With several sites, each site therefore has
+//! exactly one server, so that the confirming standby is always at another site. Every acknowledged
+//! commit is then stored at two sites. With three sites, etcd also keeps its majority if any one is
+//! lost. A *witness* is a machine at such a third site that runs only the database.
 
 use anyhow::{bail, ensure};
 use holdfast_types::Region;
@@ -19,10 +20,12 @@ const SERVERS_IN_ONE_SITE: usize = 3;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ServerChanges {
-    /// The number of changes. After the first, a server without data joins the others and never creates a database.
+    /// The number of changes to the set. Once it is above 0, a server without data always joins the
+    /// others, and never creates a new database.
     pub(super) revision: u32,
-    /// Former servers. They are kept until `--forget`, because only the machines know whether a
-    /// change is complete.
+    /// The machines that used to run the database. They stay listed until the operator drops them
+    /// with `--forget`, because `cluster init` contacts no machine and can't know whether they have
+    /// left.
     pub(super) former: Vec<FormerServer>,
 }
 
@@ -120,8 +123,8 @@ impl Plan {
         self.database_machines().into_iter().chain(former).collect()
     }
 
-    /// Returns the former servers that were removed from the cluster. They still need a folder to
-    /// leave the database cleanly.
+    /// Returns the former database servers that were removed from the cluster. They still get their
+    /// files, because they need one more installation to leave the database cleanly.
     pub(super) fn removed_servers(&self) -> Vec<&Machine> {
         let all = self.all_servers().into_iter();
         all.filter(|it| !self.has_machine(&it.name)).collect()
@@ -143,7 +146,8 @@ impl Plan {
     }
 }
 
-/// Sets `database` as `args` say, and otherwise changes as few machines as possible.
+/// Decides which machines run the database. It follows `,database` and `,no-database` in `args`,
+/// and otherwise changes as few machines as possible.
 pub(super) fn choose(machines: &mut [Machine], args: &[MachineArg]) -> anyhow::Result<()> {
     let requested_role =
         |machine: &Machine| args.iter().find(|it| it.name == machine.name)?.database;
@@ -181,7 +185,7 @@ pub(super) fn choose(machines: &mut [Machine], args: &[MachineArg]) -> anyhow::R
     Ok(())
 }
 
-/// Adds servers in as many zones as possible.
+/// Adds database servers until there are three, spread over as many zones as possible.
 fn fill_one_site(
     machines: &mut [Machine],
     is_allowed: impl Fn(&Machine) -> bool,

@@ -106,7 +106,7 @@ impl Ssh {
             password_line: String::new(),
         };
         let output = host.capture(&["greet", address])?;
-        // A login script may print lines of its own.
+        // Read only the last line, because a login script may print lines of its own.
         host.sudo = match last_line(&output.stdout).as_str() {
             "root" => "",
             "sudo" => "sudo -n ",
@@ -123,7 +123,8 @@ impl Ssh {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{} \"$@\"", self.command), "ssh"]);
         let socket = format!("ControlPath={}/%C", self.sockets.path().display());
-        // The operator's own options come first, and ssh keeps the first value of each.
+        // These are only defaults: the operator's own options come first, and ssh keeps the first
+        // value of each.
         for option in OPTIONS.into_iter().chain([socket.as_str()]) {
             command.args(["-o", option]);
         }

@@ -1,7 +1,9 @@
-//! Finds the drives of `serve` that restored metadata does not know, because they were added after its backup.
+//! Finds the drives of `serve` that are missing from restored metadata, because they were added
+//! after the backup was taken.
 //!
-//! They are opened with the others, because the metadata's journal may need them for its quorum.
-//! *Adopting* them records them in the metadata.
+//! They are opened together with the known drives. Otherwise there may be too few drives for the
+//! *journal*, the log on several drives to which each commit is written. *Adopting* them records
+//! them in the metadata.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,8 +16,9 @@ use holdfast_types::{ClusterId, Drive, DriveClass, DriveState};
 
 use crate::start::data_folder::DataFolder;
 
-/// Returns this store's unrecorded drives in `DATA/drives` and in the folders of the `known`
-/// drives, which must not be empty. Returns none unless a restore is waiting for confirmation.
+/// Returns the drives of this store that the metadata does not know. It searches `DATA/drives` and
+/// the folders of the `known` drives, of which there must be at least one. Returns no drives unless
+/// a restore is still waiting for the operator's confirmation.
 pub(crate) async fn unknown_drives(
     metadata: &Metadata,
     data: &DataFolder,

@@ -1,8 +1,10 @@
-//! The folders that become drives at the first start of `serve`, and the checks before any is formatted.
+//! The folders that become drives when `serve` creates a store (its *first start*), and the checks
+//! before any is formatted.
 //!
-//! They are the listed folders (`--drive`), or else `DATA/drives/01`, `02` and so on. The usual mistake is a disk
-//! that is not mounted: its mount point is then an empty folder on the system disk. At later starts the
-//! metadata says which drives the store has, and a list that differs only causes warnings.
+//! They are the listed folders (`--drive`), or else `DATA/drives/01`, `02` and so on. The usual
+//! mistake is a disk that is not mounted: its mount point is then an empty folder on the system
+//! disk. Once the store exists, the metadata says which drives it has, and a list that differs only
+//! causes warnings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -216,8 +218,8 @@ fn check_usable(folder: &Path) -> anyhow::Result<()> {
         );
     }
     match check_formattable(folder) {
-        // Either an interrupted first start formatted the folder, or it is rejected later with the
-        // name of its cluster.
+        // An already formatted folder passes. Either an interrupted first start formatted it, or it
+        // belongs to another store and is rejected later with a better message.
         Ok(()) | Err(FormatError::AlreadyFormatted { .. }) => Ok(()),
         Err(FormatError::NotEmpty { found, .. }) => bail!(
             "drive folder {name} is not empty (it contains `{found}`): use an empty folder, such as a \

@@ -27,7 +27,8 @@ pub(crate) fn targets(data: &DataFolder) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Links exactly these folders. Only for a store that has no recorded drives yet.
+/// Replaces all links with links to these folders. Only for a store that has no recorded drives
+/// yet.
 pub(crate) fn replace(data: &DataFolder, folders: &[PathBuf]) -> anyhow::Result<()> {
     for (link, _) in links(data.root()) {
         fs::remove_file(&link).with_context(|| format!("can't remove {}", link.display()))?;
@@ -79,8 +80,8 @@ pub(crate) fn resolve(data: &DataFolder, mut drives: Vec<FoundDrive>) -> Vec<Fou
     drives
 }
 
-/// Links the store's drives that are not yet reachable from `DATA/drives`, so that the next start
-/// compares the database with all of them.
+/// Links the store's drives that are not yet reachable from `DATA/drives`. At the next startup, the
+/// database is then checked against the metadata's journal on all of them.
 pub(crate) fn add_known(data: &DataFolder, drives: &[FoundDrive]) {
     for drive in drives {
         add_drive(data.root(), drive);
@@ -125,7 +126,8 @@ fn is_link_entry(path: &Path) -> bool {
 
 fn add(root: &Path, folder: &Path) -> anyhow::Result<()> {
     let drives = root.join(DRIVES);
-    // A second path to one drive would count its copy of the journal twice.
+    // Don't link a drive twice. Its copy of the metadata's journal would then be counted as two
+    // copies.
     if other_entry(root, folder).is_some() {
         return Ok(());
     }

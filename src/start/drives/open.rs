@@ -1,7 +1,8 @@
 //! Opens the drives of `serve`, and starts the metadata's journal on them.
 //!
 //! With SQLite, the *journal* is a log of all commits on the drives, from which a lost database is
-//! rebuilt. With PostgreSQL, any such journal from before is marked as ended.
+//! rebuilt. If the metadata has moved to PostgreSQL, any such journal is marked as ended, so that
+//! it is never restored.
 
 use std::sync::Arc;
 
@@ -45,7 +46,8 @@ pub(crate) async fn open(
     Ok(store)
 }
 
-/// Gives each drive the class that the metadata has for it.
+/// Gives each drive the class (an operator's name for a kind of drive, such as `nvme`) that the
+/// metadata has for it.
 pub(crate) async fn read_classes(
     metadata: &Metadata,
     store: &LocalStore,

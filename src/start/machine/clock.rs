@@ -33,7 +33,8 @@ impl Clock for MachineClock {
 
     fn is_synchronised(&self) -> bool {
         let kernel_ms = as_ms(clock_gettime(ClockId::Realtime));
-        // The system reports on the kernel's time, and this process may see a different one.
+        // Trust the system's report only if this process sees the kernel's time. A library such as
+        // libfaketime can give it a different one.
         kernel_ms.abs_diff(self.now_ms()) < TOLERANCE_MS
             && (is_synchronised_by_timesyncd(kernel_ms) || self.is_synchronised_by_timedatectl())
     }

@@ -1,8 +1,9 @@
-//! Replaces an authority whose key is lost.
+//! Replaces a cluster's certificate authority whose key is lost.
 //!
 //! The folder starts in the same state as after `replace switch`: a new authority issues
 //! certificates, and the lost one is still trusted. However, the machines don't trust the new
-//! authority yet. A marker file records that until `holdfast cluster apply` has distributed it.
+//! authority yet. A marker file records this state until `holdfast cluster apply` has distributed
+//! the new authority.
 
 use anyhow::Context;
 use holdfast_net::peers::{Authority, PeerCertificate};

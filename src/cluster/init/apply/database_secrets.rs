@@ -1,7 +1,9 @@
-//! `--replace-database-secrets`: takes the machines through the stages of a [`Replacement`].
+//! `--replace-database-secrets`: takes the machines through the stages of a [`Replacement`] of the
+//! database's passwords and certificates.
 //!
-//! This is the last step of `cluster apply`. For each stage it changes the roles on the database's
-//! leader, rewrites the cluster's folder, and installs it on all machines.
+//! This is the last step of `cluster apply`. For each stage it changes the PostgreSQL roles on the
+//! database's leader, rewrites the *folder* (the output of `cluster init`, with the plan and each
+//! machine's files), and installs that on all machines.
 
 use anyhow::{bail, ensure};
 
@@ -28,15 +30,16 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Begins a replacement if the option is given, and continues an unfinished one in any case. All machines must have
-    /// the folder's current state.
+    /// Begins a replacement if the option is given, and continues an unfinished one in any case.
+    /// The folder must already be installed on all machines.
     pub(super) fn replace_database_secrets(&mut self) -> anyhow::Result<()> {
         let (out, plan) = (&self.args.out, self.plan);
         let mut replacement = Replacement::read(out)?;
         if replacement.stage == Stage::Done && !self.args.replace_database_secrets {
             return Ok(());
         }
-        // A removed server has left by now.
+        // Skip the database servers that were removed from the plan. They have left the database by
+        // now.
         self.targets.retain(|it| plan.has_machine(&it.machine.name));
         loop {
             let has_edits = self.targets.iter().any(|it| !it.check.unmerged.is_empty());
@@ -72,8 +75,8 @@ impl Run<'_> {
             }
             self.install_all()?;
         }
-        // Update the machines' copies of the plan, so that they can't restore the finished
-        // replacement. This restarts nothing.
+        // Install once more, to update the machines' copies of the plan. Otherwise `cluster
+        // recover` would restore the replacement as unfinished. This restarts nothing.
         self.install_all()?;
         say!("\nThe database has new passwords and certificates. Back up the folder again.");
         Ok(())

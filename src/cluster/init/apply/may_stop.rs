@@ -49,7 +49,8 @@ impl Run<'_> {
                     last_response = Instant::now();
                     Some(reason)
                 }
-                // The restart may be what brings the region back.
+                // No machine of the region has responded for longer than a database failover takes.
+                // Allow the restart, because it may be what brings the region back.
                 StopDecision::Unknown(_)
                     if last_response.elapsed() > LONGEST_FAILOVER && !self.is_served(target) =>
                 {
@@ -84,7 +85,8 @@ impl Run<'_> {
                 .ok()
         });
         if let Some(mut view) = view {
-            // An installation does not stop the whole machine. A restart of etcd has its own check.
+            // Ignore the reasons that concern the database. They assume that the whole machine
+            // stops, but an installation does not stop it. A restart of etcd has its own check.
             view.reasons
                 .retain(|it| !view.database_reasons.contains(it));
             return match view.reasons.is_empty() {
@@ -111,8 +113,9 @@ impl Run<'_> {
     }
 
     /// Fails if a machine or drive that was removed from the plan is still in use. Applying the
-    /// folder revokes a removed machine's certificates, and takes a removed drive out of its node's
-    /// settings. A stopped machine's drives may be intact, so they count too.
+    /// plan would cut it off: that revokes a removed machine's certificates, and takes a removed
+    /// drive out of its node's settings. The drives of a stopped machine count as in use, because
+    /// they may be intact.
     pub(super) fn check_removals(&self) -> anyhow::Result<()> {
         let earlier = self.targets.iter().flat_map(|it| &it.earlier_machines);
         let removed = BTreeSet::from_iter(
@@ -156,8 +159,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the responses of the running machines to `KIND list`. If none responds, a removal
-    /// requires --force.
+    /// Runs `holdfast admin KIND list` on the running machines, and returns their responses. Fails
+    /// if none responds, unless --force is given. `removed` names the machine or drive for that
+    /// error.
     fn lists<T: DeserializeOwned>(&self, kind: &str, removed: &str) -> anyhow::Result<Vec<T>> {
         let lists = self.responses(kind);
         ensure!(
@@ -180,8 +184,9 @@ impl Run<'_> {
     }
 }
 
-/// Returns why a node may not stop, if `may-stop` can't tell because the cluster does not know the
-/// node yet. This check requires full redundancy.
+/// Returns why the node `name` may not stop, judged by the cluster's status. This is the fallback
+/// for when `node may-stop` gives no answer, because the cluster does not know the node yet. It is
+/// stricter: all other drives must be readable, and no readable data may lack redundancy.
 fn obstacle_in(status: &StatusView, name: &str) -> Option<String> {
     if !status.nodes.iter().any(|it| it.name == name && it.online) {
         return None;

@@ -1,5 +1,8 @@
 //! One machine (a *target*) in a run of `cluster apply`: its installed state, the changes that it
 //! needs, and the steps that make them.
+//!
+//! The *plan* is the description of the cluster that `cluster init` writes. Each machine keeps a
+//! copy of it, with a *history* of one digest for each version so far.
 
 use std::cmp::Ordering;
 use std::fs::File;
@@ -21,9 +24,9 @@ pub(super) struct Target<'a> {
     pub(super) host: Host<'a>,
     pub(super) installation: Installation,
     pub(super) check: Check,
-    /// The length of the machine's plan history when the run began.
+    /// The number of plan versions that the machine had seen when the run began.
     pub(super) revision: usize,
-    /// The machines in the plan that this machine had when the run began.
+    /// The cluster's machines according to this machine's copy of the plan, when the run began.
     pub(super) earlier_machines: Vec<Machine>,
     /// The package to install, if the machine lacks this release.
     package: Option<PathBuf>,
@@ -38,7 +41,8 @@ pub(super) struct Check {
     pub(super) etcd_obstacle: Option<String>,
     /// The former database servers that the machine's settings still name.
     pub(super) leaving: Vec<String>,
-    /// The new versions of files that were edited on the machine.
+    /// The files that were edited on the machine and therefore not overwritten. These are the paths
+    /// of their new versions, which the operator must merge.
     pub(super) unmerged: Vec<String>,
 }
 
@@ -68,7 +72,7 @@ impl<'a> Target<'a> {
                 "the machine with the address of {name} is installed as {known_as}"
             );
         }
-        // A damaged copy is replaced.
+        // Treat a damaged copy of the plan as missing. The installation replaces it.
         let copy = installation.copy().ok().flatten();
         let earlier = copy.as_ref().and_then(|it| it.plan().ok());
         let installed = copy.map(|it| it.history).unwrap_or_default();

@@ -21,8 +21,8 @@ use crate::cluster::init::secrets::{
 
 pub(super) const FILE: &str = "replacement.json";
 
-/// A role has only one password, so Holdfast logs in as this member of its role while the password
-/// changes.
+/// A temporary PostgreSQL role with the rights of the role `holdfast`. A role has only one
+/// password, so Holdfast logs in as this role while the password of `holdfast` changes.
 const INTERIM_ROLE: &str = "holdfast_interim";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,11 +71,13 @@ impl Replacement {
         write_changed(&folder.join(FILE), &text, PRIVATE)
     }
 
-    /// The statements that the leader must have run before the next stage. They are safe to repeat.
+    /// Returns the SQL that must be run on the database's leader before the next stage. It is safe
+    /// to repeat.
     pub(in crate::cluster::init) fn statements(&self) -> anyhow::Result<Option<String>> {
         Ok(match self.stage {
             Stage::Done | Stage::Switch => None,
-            // An upgrade during the replacement may create tables as the interim role.
+            // The default privileges are needed because an upgrade during the replacement may
+            // create tables as the interim role.
             Stage::Planned => Some(format!(
                 "DO $$ BEGIN CREATE ROLE {INTERIM_ROLE} IN ROLE holdfast; EXCEPTION WHEN duplicate_object THEN END $$;\n\
                  ALTER ROLE {INTERIM_ROLE} LOGIN PASSWORD '{}';\n\
@@ -132,7 +134,8 @@ impl Replacement {
         self.save(&folder)
     }
 
-    /// Brings the folder's secrets to this stage.
+    /// Rewrites the certificates, passwords and database URL in `out`, the folder of `cluster
+    /// init`, so that they match the current stage.
     pub(in crate::cluster::init) fn write_files(&self, out: &Path) -> anyhow::Result<()> {
         let (mut files, role, password) = match self.stage {
             Stage::Done | Stage::Planned => return Ok(()),
@@ -167,7 +170,8 @@ impl Replacement {
         write_changed(&file, &with_variable(&environment, URL, &url), PRIVATE)
     }
 
-    /// Servers that join during a replacement keep their certificates, and their authority stays trusted.
+    /// Adds the certificates of servers that join during a replacement to the new files. Those
+    /// servers then keep their certificates, and their authority stays trusted.
     pub(super) fn add_certificates(&mut self, certificates: &BTreeMap<String, String>) {
         for (name, text) in certificates {
             let file = self.files.entry(name.clone()).or_default();

@@ -1,4 +1,6 @@
-//! The S3 address of a region, and its notation on the command line.
+//! The S3 address of a region, and its notation on the command line. It is either a *shared* IP
+//! address, which keepalived moves between the machines, or the address of the user's own load
+//! balancers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,9 +1,10 @@
-//! The configuration of HAProxy and keepalived.
+//! The configuration of HAProxy and keepalived, which serve a region's *shared address*: an IP
+//! address that moves between the machines.
 //!
 //! HAProxy passes TCP through, so TLS ends at the gateways, and it forwards each client's address
-//! with the PROXY protocol. On the cluster's machines it connects from the shared address, and
-//! gateways trust only that address as a proxy. Adding a machine therefore does not restart them,
-//! and local programs can still use port 9000.
+//! with the PROXY protocol. On the cluster's machines it connects to the gateways from the shared
+//! address, so they need to trust only that one address as a proxy. Adding a machine therefore
+//! changes no gateway's settings, and local programs can still connect to port 9000 directly.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -75,8 +76,9 @@ pub(super) fn add_files(plan: &Plan, machine: &Machine, files: &mut Files) {
         "usr/lib/holdfast/check-haproxy",
         include_str!("../templates/check-haproxy.sh"),
     );
-    // A standby with a lower priority waits longer, so two never take over at once. The priorities
-    // of adjacent addresses differ by 37.
+    // In keepalived, a standby with a lower priority waits longer before it takes the address.
+    // Spread the priorities, so that two machines don't take it at once: those of adjacent IP
+    // addresses differ by 37.
     let priority = 1 + u32::from(last_byte(machine.address)) * 37 % 254;
     let keepalived = include_str!("../templates/keepalived.conf")
         .replace("@ROUTER_ID@", &last_byte(ip).max(1).to_string())

@@ -1,7 +1,9 @@
 //! HTTPS certificates from the cluster's own authority.
 //!
-//! Only the folder has the authority's key. The machines get the key of an issuer below it, which is limited to the cluster's DNS
-//! names. So a recovered folder can still add machines, and needs a new authority only for a new name.
+//! The authority's key is only in the operator's output folder of `cluster init`. The machines get
+//! the key of an *issuer*, an intermediate authority that is limited to the cluster's DNS names. If
+//! the folder is lost, `cluster recover` gets the issuer back from the machines. That is enough to
+//! add machines, so a new authority is needed only for a new DNS name.
 
 use std::path::Path;
 
@@ -89,8 +91,9 @@ impl OwnAuthority {
         write_changed(&out.join(ISSUER), &self.issuer, PRIVATE)
     }
 
-    /// Returns a machine's certificate and key, followed by the issuer's. The certificate in `file`
-    /// is kept if it still matches, even if it has expired, because the machine renews it.
+    /// Returns a machine's certificate and key, followed by the issuer's. The content of `file` is
+    /// kept if it has the same issuer, hosts and `set_ms`. That holds even if the certificate has
+    /// expired, because the machine renews it itself.
     pub(super) fn machine_pem(
         &self,
         file: &Path,
