@@ -222,8 +222,8 @@ impl Run<'_> {
         for change in changes {
             match self.make_change(&change).await {
                 Outcome::Unavailable(reason) => to_retry.push((change, reason)),
-                // Continuing would create the file's buckets again, and they would look empty to
-                // their clients.
+                // The nodes have used drives that this database does not know. Continuing would
+                // create the file's buckets again, and they would look empty to their clients.
                 Outcome::Failed(reason)
                     if reason.contains(FOREIGN_DRIVES)
                         && (cluster.buckets.is_empty() || reason.contains(EMPTY_DATABASE)) =>
@@ -247,8 +247,8 @@ impl Run<'_> {
 
     async fn make_change(&self, change: &Change) -> Outcome {
         let mut request = change.request.clone();
-        // Pruning counts the data left on the drives, and adding a link tests it, so both are slow.
-        // Other changes time out early and are retried.
+        // Pruning counts the data left on the drives, and adding a link (another S3 service) tests
+        // the connection to it, so both are slow. Other changes time out early and are retried.
         request.is_slow = matches!(change.stage, Stage::Link | Stage::Prune);
         let response = match self.admin.client.send(request).await {
             Ok(response) => response,

@@ -80,7 +80,8 @@ impl Client {
         let request: ApiRequest<V> = request.into();
         let had_region = self.region.get().is_some();
         let response = self.send_once(&request).await?;
-        // The server refused the signature, so it did nothing and the request can be sent again.
+        // Retry with the region that the server expects. It refused the signature, so it did
+        // nothing and the request can safely be sent again.
         match response.expected_region().filter(|_| !had_region) {
             Some(region) => self.region.get_or_init(|| region),
             None => return Ok(response),
@@ -89,7 +90,7 @@ impl Client {
     }
 
     /// Returns whether the server refuses a signature made with this secret. The key needs no
-    /// rights.
+    /// rights for this test, because only a signature error counts.
     pub(super) async fn is_secret_wrong(&self, access_key: &str, secret_key: &str) -> bool {
         let key = Key {
             access_key: access_key.to_owned(),
@@ -269,7 +270,8 @@ impl<V> ApiResponse<V> {
 
 /// Timeout for connecting, sending the request and reading the whole response.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for a request that scans all placements, of which there can be hundreds of millions.
+/// Timeout for a slow request, such as one that scans the locations of all stored objects, of which
+/// there can be hundreds of millions.
 const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum size of a response. A status with a hundred drives is far smaller.
 const MAX_RESPONSE_LEN: usize = 16 << 20;

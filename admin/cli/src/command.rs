@@ -248,7 +248,7 @@ async fn ready(connection: &dyn Connection, args: &ReadyArgs) -> anyhow::Result<
             Ok(key) => {
                 let signed = Client::new(connection, Some(key))?;
                 let with_reasons = signed.send(readiness.request()).await?;
-                // If the key lacks the right, keep the unsigned response.
+                // If the key may not read the reasons, keep the unsigned response.
                 if response.is_forbidden() || !with_reasons.is_forbidden() {
                     response = with_reasons;
                 }

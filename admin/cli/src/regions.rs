@@ -194,8 +194,8 @@ impl Admin {
             bail!("there is no region {name}: see `holdfast admin region list`");
         }
         let buckets = self.all_buckets().await?.buckets;
-        // Only the progress bar needs the histories, so a caller that may not list them still gets
-        // a plan.
+        // The buckets' histories are needed only for the total of the progress bar. Ignore an
+        // error, so that a caller who may not list them still gets a plan.
         let histories = self.all_histories().await.unwrap_or_default();
         let counts = buckets.iter().map(|bucket| bucket.objects.count);
         let all = counts.chain(histories.iter().map(|it| it.kept.count)).sum();
@@ -245,7 +245,8 @@ impl Admin {
             }
         }
         progress.stop();
-        // A caller that may not read the replication status still gets a plan.
+        // Ignore an error, so that a caller who may not read the replication status still gets a
+        // plan.
         let replication = self.fetch(api::GetReplication::new()).await.ok();
         let as_of_ms = replication.as_ref().map_or(0, |it| it.as_of_ms);
         let losing = BTreeSet::from_iter(plan.buckets.iter().map(|it| &it.bucket));

@@ -59,8 +59,8 @@ impl Admin {
         connection: &dyn Connection,
     ) -> anyhow::Result<()> {
         let unsigned = Client::new(connection, None)?;
-        // With `--json` alone, programs expect the full status, so wait out a failover as for any
-        // other request.
+        // With `--json` and without `--check`, programs expect the full status. So keep waiting
+        // during a database failover, as any other command does.
         let may_stop_early = args.check || !self.json;
         let response = tokio::select! {
             response = self.status_after_start() => response,
@@ -70,7 +70,8 @@ impl Admin {
         };
         let response = match response {
             Ok(response) => response,
-            // A server that waits too long for its database can still report its findings.
+            // The request failed, perhaps because the server waited too long for its database. The
+            // server may still be able to report its findings.
             Err(error) => match fetch_findings_unsigned(&unsigned).await {
                 None => return Err(error),
                 findings => return self.partial_status(args, findings, &error.to_string()),
@@ -83,7 +84,8 @@ impl Admin {
         let error = response.error_for_status().err().map(|it| it.to_string());
         let error = error.unwrap_or_default();
         let findings = fetch_findings_unsigned(&unsigned).await;
-        // If the server reports no clock skew of its own, this machine's clock is wrong.
+        // The request was refused because the two clocks differ. If the server reports no clock
+        // skew of its own, this machine's clock is wrong.
         if is_refused
             && !findings
                 .iter()
@@ -156,8 +158,8 @@ async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
     };
     sleep(SLOW_AFTER).await;
     let Some(mut findings) = fetch_findings_unsigned(unsigned).await else {
-        // A client on another machine gets no findings, so only a timeout can detect a status that
-        // never arrives.
+        // The server gives no findings to a client on another machine. Without them an outage can't
+        // be confirmed, so give up on the status after a longer wait.
         sleep(4 * SLOW_AFTER).await;
         return None;
     };

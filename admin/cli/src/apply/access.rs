@@ -36,7 +36,8 @@ impl Run<'_> {
         if self.file.has_iam() {
             cluster.iam = Some(self.read_entities(&cluster.applied).await?);
         } else if cluster.applied.keys().any(|it| it.starts_with("iam/")) {
-            // The plan reports the entities that could not be read.
+            // The file has no IAM entries, but earlier runs applied some. Ignore an error here: the
+            // plan then reports that those entities could not be read.
             cluster.iam = self.read_entities(&cluster.applied).await.ok();
         }
         let entries = self.file.account.iter();

@@ -89,7 +89,8 @@ impl Admin {
             file.push(node(view, &regions)?);
         }
         let limits = self.fetch(api::ListBandwidthLimits).await?.limits;
-        // The limits of a forgotten region stay in the metadata.
+        // Skip the limits of a region that was removed with `region forget`. They stay in the
+        // metadata.
         let exists = |name: &str| regions.regions.iter().any(|it| it.name == name);
         for limit in limits
             .into_iter()
@@ -157,7 +158,8 @@ impl Admin {
             .filter(|_| !retention.has_other_rules);
         let rules = rules.map(Value::try_from).collect::<Result<Vec<_>, _>>()?;
         let public = match &access.published[..] {
-            // Applying these prefixes would lift the public access block.
+            // The public access block disables the published prefixes. Leave them out, because
+            // applying them would lift the block.
             _ if access.blocked => None,
             [only] if only.is_empty() => Some(Value::from(true)),
             prefixes => list(prefixes.iter().cloned()),

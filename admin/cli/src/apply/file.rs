@@ -115,7 +115,8 @@ pub(super) struct PolicyEntry {
     pub(super) commit: Option<String>,
     #[serde(default, deserialize_with = "values::copy_filters")]
     pub(super) copy_filters: Option<Vec<ObjectFilter>>,
-    /// The replication objective in seconds. 0 removes the objective.
+    /// The replication objective: the time in seconds within which objects should reach the other
+    /// regions. 0 removes the objective.
     #[serde(default, deserialize_with = "values::objective")]
     pub(super) objective: Option<u64>,
     #[serde(default, deserialize_with = "values::copies_on_demand")]
@@ -139,7 +140,7 @@ impl PolicyEntry {
 #[serde(deny_unknown_fields)]
 pub(super) struct WorkerEntry {
     name: Spanned<String>,
-    /// The pace in percent.
+    /// The percentage of time for which the worker may work.
     pub(super) pace: u8,
 }
 
@@ -174,7 +175,8 @@ macro_rules! bucket_entry {
             pub(super) lifecycle: Option<Vec<LifecycleRuleView>>,
             /// The regions to which the bucket's data is confined. An empty set allows all regions.
             pub(super) regions: Option<BTreeSet<Region>>,
-            /// The published prefixes. The empty prefix stands for the whole bucket.
+            /// The *published* prefixes, whose objects anyone may read. The empty prefix stands for
+            /// the whole bucket.
             #[serde(default, deserialize_with = "iam::public")]
             pub(super) public: Option<BTreeSet<String>>,
             /// The bucket policy, apart from the published prefixes. An empty string means no policy.

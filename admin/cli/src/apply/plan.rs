@@ -1,6 +1,9 @@
-//! Computes the changes that make a cluster match its file. The only inputs are the file, the
-//! cluster's current state and the notes. A note is an entry in the server's record of the last
-//! applied values, such as `bucket/films/policy`.
+//! Computes the changes that make a cluster match its *cluster file*, the TOML description that
+//! `holdfast admin apply` takes.
+//!
+//! The only inputs are the file, the cluster's current state and the notes. A *note* is the value
+//! that `apply` last set for one setting, stored on the server under a name such as
+//! `bucket/films/policy`. All notes together are the *applied record*.
 //!
 //! A plan keeps no state. After some changes, `apply` reads the cluster and plans again until no
 //! change is left, so a run may be interrupted at any point.
@@ -53,7 +56,8 @@ pub(super) struct Cluster {
     pub(super) drives: Vec<DriveView>,
     pub(super) policies: Vec<PolicyView>,
     pub(super) buckets: Vec<BucketView>,
-    /// `None` if the file does not mention regions, and no node of another region matters to it.
+    /// `None` if the regions were not read. They are read only if the file mentions regions, or
+    /// lists nodes in a cluster that has nodes in other regions.
     pub(super) regions: Option<RegionsView>,
     /// `None` if the file does not manage bandwidth limits.
     pub(super) bandwidth_limits: Option<Vec<BandwidthLimitView>>,
@@ -291,9 +295,9 @@ impl Setting {
         self.wanted.as_ref().unwrap_or(&self.now)
     }
 
-    /// Records the file's value once the cluster has it. For a setting that the file omits, records
-    /// the first value seen. If the file later adds the setting, a manual change in between is then
-    /// detected.
+    /// Adds the note for this setting. If the file has the setting, its value is noted once the
+    /// cluster has it. If the file omits the setting, the first value seen is noted. Should the
+    /// file add the setting later, a manual change in between is then detected.
     fn note(self, cluster: &Cluster, notes: &mut Notes) {
         let is_first = !cluster.was_applied(&self.note);
         if self.matches_file() && (self.wanted.is_some() || is_first) {

@@ -1,10 +1,12 @@
 //! Creates the entries of a MinIO export through the admin API: policies, then groups, then each
 //! user with its keys.
 //!
-//! A key is created only after all policies and groups of its user, so neither a refusal nor an
-//! interruption leaves a key without a Deny. Nothing is replaced or deleted. An existing entry is
-//! completed only if it has nothing that the export lacks. Otherwise it may belong to another
-//! person, and the two would get each other's rights.
+//! A key is created only after all policies and groups of its user. So if the import is refused or
+//! interrupted, no key exists without the Deny statements that should restrict it.
+//!
+//! Nothing is replaced or deleted. An entry that already exists here is completed only if it has
+//! nothing that the export lacks. Otherwise it may belong to another person, and the two would get
+//! each other's rights.
 //!
 //! The rights of a user with keys or of a group with members are never changed, because the change
 //! would not be atomic. Revocations are the exception: the first step disables each imported key
@@ -157,7 +159,8 @@ impl<'a> Importer<'a> {
             self.imported_policies(&group.policies)?
         };
         let name = valid_name(source);
-        // Remove the entry, so that a second group that maps to the same name is refused.
+        // Take the group out of `existing`. If a second MinIO group maps to the same name, creating
+        // it then fails, instead of merging the two.
         let found = self.existing.remove(&entry("group", &name));
         let is_member = |user| group.members.as_ref().is_some_and(|it| it.contains(user));
         match &found {
@@ -238,7 +241,7 @@ impl<'a> Importer<'a> {
             .iter_mut()
             .filter(|it| self.disabled.contains(&it.access_key))
         {
-            // A dry run has not actually disabled the key.
+            // Treat the key as disabled even in a dry run, which has not actually disabled it.
             "disabled".clone_into(&mut key.state);
         }
         Ok((found, keys))
@@ -263,7 +266,8 @@ impl<'a> Importer<'a> {
             .existing
             .keys()
             .filter_map(|it| it.strip_prefix("user "));
-        // Without --root-user, the export does not show the state of the root user's service accounts.
+        // Skip the users that are not in the export but own service accounts, such as MinIO's root
+        // user without --root-user. The export does not show the state of their keys.
         let names = Vec::from_iter(
             names
                 .filter(|it| !export.external.contains(*it))

@@ -31,8 +31,8 @@ pub(super) struct Export {
     pub(super) policies: BTreeMap<String, Value>,
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) users: BTreeMap<String, User>,
-    /// Parents of service accounts and holders of policies that are not built-in users or groups of
-    /// MinIO.
+    /// The names that own service accounts or have policies, but are not among the export's users
+    /// or groups. They are MinIO's root user, or LDAP and OpenID Connect identities.
     pub(super) external: BTreeSet<String>,
 }
 

@@ -4,7 +4,7 @@
 //! An import goes through the phases copied, verified and finished, and `sync`, `verify` and
 //! `finish` each order the server to advance it. A *mirror* is the route that sends an imported
 //! bucket's changes back to its source. A *late write* is one that a client made directly to the
-//! source after the switch.
+//! source after the clients were switched to this store.
 
 mod iam;
 mod minio_export;

@@ -209,8 +209,9 @@ impl Admin {
         )
     }
 
-    /// Reports late writes at the source. A client that was never switched over still writes there,
-    /// and the next step turns the source off.
+    /// Reports the objects that clients wrote directly to the source after the import finished, and
+    /// fails if there are any, unless `yes` is set. Such a client was never switched to this store,
+    /// and its objects would be lost when the source is turned off.
     async fn report_late_writes(&self, import: &ImportView, yes: bool) -> anyhow::Result<()> {
         let (bucket, step) = (&import.bucket, "checking the source");
         let progress = Progress::start(self.json, step);
@@ -307,8 +308,8 @@ impl Admin {
                 if std::mem::replace(&mut has_compared, true) {
                     break;
                 }
-                // Compare with the source first. It may have lost objects, and the copies in this
-                // store are about to be abandoned.
+                // Nothing is pending. Before ending the import, compare both sides once: the source
+                // may have lost objects, and the copies in this store are about to be abandoned.
                 for name in &buckets {
                     self.fetch(api::CompareLinks::new(name)).await?;
                 }

@@ -21,12 +21,12 @@ use crate::Admin;
 use crate::snapshots::text::printable;
 
 impl Admin {
-    /// Imports the identities. If MinIO has run since the import (`has_run`), instead disables the
-    /// keys that MinIO has changed or deleted. `key_rights` keeps a hash of each key's rights for
-    /// that comparison.
+    /// Imports MinIO's users, groups, policies and keys. If MinIO has run again since an earlier
+    /// import (`has_run`), imports nothing, and only disables the keys that MinIO has changed or
+    /// deleted. `key_rights` holds a hash of each key's rights for that comparison, and is updated.
     ///
     /// Returns a line for each entry that needs the operator's attention, and the number of changes
-    /// that an import makes.
+    /// that the import made or, with `has_run`, would make.
     pub async fn import_identities(
         &self,
         volume: &Volume,

@@ -230,7 +230,8 @@ impl Admin {
 
     /// Resolves a drive's name to its id.
     async fn resolve_drive(&self, name: &str) -> anyhow::Result<DriveId> {
-        // A full id is accepted without a lookup, because a removed drive is in no list.
+        // Accept a full id without a lookup, because the drive list does not include removed
+        // drives.
         if let Ok(id) = name.parse() {
             return Ok(id);
         }
@@ -311,7 +312,8 @@ const MIN_ID_PREFIX_LEN: usize = 8;
 
 /// Formats the output of `admin worker list`.
 fn workers(view: &WorkersView) -> String {
-    // Usually one process runs all workers. One line then replaces the RUN BY column.
+    // Usually this process runs all workers. Then a single line below the table says so, instead of
+    // a RUN BY column.
     let is_elsewhere = |worker: &WorkerView| worker.lease.as_ref().is_some_and(|it| !it.here);
     let shows_run_by = view.workers.iter().any(is_elsewhere);
     let mut names = vec!["WORKER", "STATE", "PACE", "DONE", "ETA", "DOING"];

@@ -101,8 +101,8 @@ impl Aliases {
         })
     }
 
-    /// Tests the connection, then saves the alias. Scripts rely on the test, and repeat the command
-    /// until the server is up.
+    /// Tests the connection, then saves the alias. Set-up scripts rely on the test: they repeat `mc
+    /// alias set` until it succeeds, to wait for the server.
     pub(super) async fn set(
         &mut self,
         alias: &str,

@@ -95,6 +95,7 @@ pub(super) fn is_for(statement: &Value, name: &str, prefix: &str) -> bool {
             || is_listing && is_only(resource, &arn::bucket(name)))
 }
 
+/// The S3 actions that one kind of public access allows on the bucket and on its objects.
 struct Rights {
     on_bucket: &'static str,
     on_objects: &'static [&'static str],

@@ -193,7 +193,8 @@ impl FileOrObject {
         match self {
             Self::File(path) => Ok(path.is_dir()),
             Self::Object(it) if it.bucket.is_empty() => bail!("name a bucket, as in ALIAS/BUCKET"),
-            // A write-only access key can't check this, so an error counts as "not a folder".
+            // A write-only access key may neither read nor list objects, so treat an error as "not
+            // a folder".
             Self::Object(it) => Ok(it.key == it.folder()
                 || !is_object(it).await.unwrap_or(true) && has_objects(it).await.unwrap_or(false)),
         }

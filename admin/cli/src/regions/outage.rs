@@ -128,8 +128,8 @@ pub(super) fn describe_takeover(outage: &OutageView) -> String {
 
 /// Describes what happens to each bucket's writes while the region is down.
 fn describe(outage: &OutageView) -> String {
-    // The policy of these buckets does not wait for the region. Only a request that names a storage
-    // class can.
+    // True for a bucket whose own policy does not wait for the region. A write to it waits only if
+    // the request names a storage class whose policy does.
     let is_by_class = |it: &PromiseView| it.commit.is_none() && it.writes == Outage::Stop;
     let mut table = headed(&["BUCKET", "COMMIT", "WRITES WHILE THE REGION IS DOWN"]);
     for promise in outage.buckets.iter().filter(|it| !is_by_class(it)) {

@@ -146,8 +146,8 @@ impl Admin {
             progress.set(all.position());
             next = page.next.map(|it| request.after(Some(it)));
         }
-        // A key that could not be restored from a snapshot fails again in this pass, so remove the
-        // duplicates.
+        // A key that could not be restored from a snapshot fails again in this pass and is then
+        // listed twice. Remove the duplicates.
         all.failed.sort();
         all.failed.dedup();
         Ok(())

@@ -66,7 +66,7 @@ fn except_lost(lost: u64) -> String {
     }
 }
 
-/// Formats a safe point's time with `time`, followed by the data that the point lacks.
+/// Describes a safe point's state: its time, formatted with `time`, and any data that it lacks.
 pub(crate) fn state(point: &SafePointView, time: impl FnOnce(u64) -> String) -> String {
     let mut text = match (point.as_of_ms, point.dropped_ms) {
         (Some(as_of_ms), _) => time(as_of_ms),

@@ -137,6 +137,7 @@ fn table(view: &ReplicationView) -> String {
     table.to_string()
 }
 
+/// Formats the progress of copying a bucket's existing objects to a region, if that is under way.
 fn backfill(lag: &LagView) -> Option<String> {
     let backfill = lag.backfill?;
     let left = backfill

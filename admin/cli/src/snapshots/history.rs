@@ -61,7 +61,8 @@ impl SetArgs {
         settings.feed_seconds = OrOff::or_keep(self.feed, settings.feed_seconds);
         match (settings.window_seconds, self.lock_window) {
             (None, Some(_)) => bail!("there is no window to lock: give --window too"),
-            // The server refuses to remove the window while its lock lasts.
+            // Turning the window off also clears its lock. The server refuses this change until the
+            // lock has expired.
             (None, None) => settings.window_locked_until_ms = None,
             (Some(_), Some(seconds)) => {
                 let until_ms = now_ms().saturating_add(seconds.saturating_mul(1000));

@@ -28,8 +28,8 @@ pub(crate) fn schedule(schedule: &ScheduleView) -> String {
     text
 }
 
-/// Builds the request that sets `new`, unless another client has changed the settings since `old`
-/// was read.
+/// Builds a request that replaces the settings with `new`. The server refuses it if another client
+/// has changed the settings since `old` was read.
 pub(crate) fn replace(
     bucket: &str,
     old: &HistorySettingsView,

@@ -66,13 +66,14 @@ fn group(findings: &[Finding]) -> String {
     text
 }
 
-/// Returns whether metadata commits block or fail. Readiness shows that only a few seconds later.
-/// No heartbeats are recorded meanwhile.
+/// Returns whether the findings say that metadata commits block or fail. The server's readiness
+/// reflects this only a few seconds later. While it lasts, no process can record a heartbeat.
 fn is_metadata_stalled(view: &StatusView) -> bool {
     let mut codes = view.findings.iter().map(|finding| finding.code);
     codes.any(|code| matches!(code, Code::NoDatabaseStandby | Code::MetadataReadOnly))
 }
 
+/// Describes which requests the store can serve now, for the `serves` row.
 fn service_level(view: &StatusView) -> String {
     let writes = view.readiness.writes && !is_metadata_stalled(view);
     let partial = view.findings.iter().filter_map(|it| {
@@ -369,7 +370,7 @@ fn usable(room: &RoomView) -> String {
     let (policy, without) = (&room.policy, without.unwrap_or_default());
     let layout = on_class(&room.layout, &room.drive_class);
     match room.bytes {
-        // Writes may still work, with fewer fragments.
+        // Writes may still succeed with reduced redundancy, so don't say that the store is full.
         0 => format!("none at full redundancy in policy {policy} ({layout})"),
         left => format!("{} in policy {policy} ({layout}){without}", bytes(left)),
     }

@@ -363,8 +363,8 @@ impl Admin {
                 };
                 let request = api::StartReencode::new(bucket).with(&start);
                 let response = self.client.call(request).await?;
-                // A dry run is watched even without `--watch`, because its result is ready only
-                // when the counting ends.
+                // Watch a dry run even without `--watch` (except with `--json`), because its result
+                // is ready only when the counting ends.
                 if !args.watch && (self.json || !args.dry_run) {
                     return self.print(&response, reencode);
                 }

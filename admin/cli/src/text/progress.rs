@@ -116,6 +116,7 @@ impl Drop for Progress {
     }
 }
 
+/// Redraws the progress at regular intervals, until the sender of `stopped` is dropped.
 fn draw(source: &Mutex<Source>, stopped: &mpsc::Receiver<()>) {
     // indicatif hides the bar unless standard error is a terminal, and still measures the rate.
     let bar = ProgressBar::no_length();
@@ -130,7 +131,8 @@ fn draw(source: &Mutex<Source>, stopped: &mpsc::Receiver<()>) {
             state.set_pos(position.done);
         });
         if is_new_step {
-            // Work done before the first reading would inflate the rate.
+            // Reset the rate, because work done before the first sample of this step would inflate
+            // it.
             bar.reset_eta();
             step = Some(position.step.clone());
         }
@@ -192,7 +194,7 @@ fn figures(position: &Position, per_second: f64, elapsed: Duration) -> String {
 /// none.
 pub const REDRAW_EVERY: Duration = Duration::from_millis(500);
 
-/// Ten seconds between plain lines.
+/// Number of redraw intervals between two plain lines, which makes ten seconds.
 const REDRAWS_PER_LINE: u64 = 20;
 
 const LONGEST_FORECAST: Duration = Duration::from_secs(365 * 24 * 3600);

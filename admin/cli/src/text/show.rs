@@ -266,6 +266,7 @@ pub fn headed(names: &[&str]) -> Table {
     table
 }
 
+/// Returns a right-aligned cell.
 pub(crate) fn number(text: String) -> Cell {
     Cell::new(text).set_alignment(CellAlignment::Right)
 }

@@ -1,4 +1,5 @@
-//! Exports accounts, IAM policies, groups, users, providers and roles, without their keys.
+//! Exports accounts, IAM policies, groups, users, OpenID Connect providers and roles, without their
+//! keys. Entries of the built-in *first account* name no account.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;

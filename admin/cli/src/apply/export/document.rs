@@ -1,5 +1,5 @@
-//! Builds the text of a cluster file. The `toml` crate quotes every value, so a name can't inject
-//! TOML syntax.
+//! Builds the text of a *cluster file*, the TOML description of a store that `holdfast admin apply`
+//! takes. The `toml` crate quotes every value, so a name can't inject TOML syntax.
 
 use std::collections::BTreeMap;
 use std::fmt;

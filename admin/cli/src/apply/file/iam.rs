@@ -1,5 +1,5 @@
-//! The access sections of a cluster file: accounts, users, groups and policies. The file never
-//! contains a secret.
+//! The access sections of a *cluster file* (the TOML description of a store for `holdfast admin
+//! apply`): accounts, users, groups and policies. The file never contains a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -217,8 +217,8 @@ pub(super) fn load(
     Ok(policy)
 }
 
-/// Parses the published prefixes of a bucket. The empty prefix stands for the whole bucket, and
-/// only `true` yields it.
+/// Parses `public`: the prefixes of a bucket whose objects anyone may read. In the result, the
+/// empty prefix stands for the whole bucket. The file must write that as `public = true`.
 pub(super) fn public<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<BTreeSet<String>>, D::Error> {

@@ -19,7 +19,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
     for entry in &file.bucket {
         let (name, new) = (entry.name(), BucketAccessView::default());
         let what = format!("bucket {name}");
-        // The bucket may belong to another account.
+        // Skip a bucket with a problem, because it may belong to another account.
         if plan.has_problem(&what) {
             continue;
         }

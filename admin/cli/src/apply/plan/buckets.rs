@@ -144,7 +144,8 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
     });
 }
 
-/// Returns the settings that have a route each, with the request that sets the file's value.
+/// Returns the bucket's settings that are each changed by a request of their own, together with the
+/// request that sets the file's value.
 fn settings(
     entry: &BucketEntry,
     bucket: &BucketView,
@@ -159,7 +160,8 @@ fn settings(
     };
     let mut settings = Vec::new();
 
-    // Regions come first, because a bucket can be confined only while it is empty.
+    // Regions come first, because a bucket can be restricted to certain regions only while it is
+    // empty.
     let regions = regions_of(entry);
     let (now, wanted) = (
         regions_text(&bucket.regions),
@@ -189,7 +191,7 @@ fn settings(
     let quota = account_limits::quota(&note, &bucket.quota, entry.quota);
     settings.push((quota, request.untyped()));
 
-    // The other settings are recorded only if the file has them, because the applied record is
+    // The other settings get a note only if the file has them, because all notes together are
     // limited to 1 MiB.
     if let Some(wanted) = entry.rate_limit {
         settings.push((

@@ -41,7 +41,8 @@ const KEYS: [Key; 4] = [
         text: |it| it.window_seconds.map_or_else(off, exact),
         copy: |to, from| {
             to.window_seconds = from.window_seconds;
-            // A lock needs a window. The server refuses to remove a lock that has not ended.
+            // A lock on the window can't exist without the window, so it is removed with it. The
+            // server refuses that while the lock has not expired.
             to.window_locked_until_ms = from.window_seconds.and(to.window_locked_until_ms);
         },
     },
@@ -82,7 +83,7 @@ fn off() -> String {
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in file.bucket.iter().filter(|it| it.has_history()) {
         let what = format!("bucket {}", entry.name());
-        // The bucket may belong to another account.
+        // Skip a bucket with a problem, because it may belong to another account.
         if plan.has_problem(&what) {
             continue;
         }

@@ -27,8 +27,8 @@ use crate::apply::file::{ClusterFile, HolderEntry};
 pub(super) const PRESENT: &str = "present";
 pub(super) const ABSENT: &str = "absent";
 
-/// Returns the name of an entity in the applied record and in [`Cluster::iam`]. The first account's
-/// name is empty.
+/// Returns the name of an entity's note, which is also its key in [`Cluster::iam`]. Without
+/// `account`, the entity is in the built-in first account, and that part of the name is empty.
 pub(in crate::apply) fn note_name(kind: &str, account: Option<&str>, name: &str) -> String {
     // Only the name of a provider can contain slashes.
     let name = provider_name(name).replace('/', "|");
@@ -182,8 +182,8 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<DesiredEntity> {
     all
 }
 
-/// An item of a list: the value to compare, and a request. For an item in the file the request adds
-/// it, and for an item in the cluster the request removes it.
+/// An item of a list, such as one of a user's policies: the value to compare, and a request. For an
+/// item in the file, the request adds it. For an item in the cluster, the request removes it.
 pub(super) type Item = (String, IamRequest);
 
 fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster) -> DesiredEntity {
@@ -293,7 +293,8 @@ fn policy_key(policy: &str) -> String {
     }
 }
 
-/// Returns one setting for each item that is in the cluster, in the file or in the applied record.
+/// Turns a list into settings: one for each item that is in the cluster (`found`), in the file
+/// (`wanted`), or has a note that begins with `prefix`.
 pub(super) fn compare(
     prefix: &str,
     mut found: BTreeMap<String, Item>,

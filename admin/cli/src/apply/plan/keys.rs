@@ -45,8 +45,9 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 Some(request) => added.push(request),
             }
         }
-        // Keep the last old key until the user has one of the file's keys. Each round plans one
-        // step.
+        // Keep the user's last old key until the user has one of the file's keys, so that the user
+        // is never without a key. Only the next step is planned here, because `apply` plans again
+        // after each step.
         let has_wanted_key = added.len() < user.keys.as_ref().map_or(0, Vec::len);
         let free_slots = MAX_KEYS.saturating_sub(cluster.keys.get(&note).map_or(0, |it| it.len()));
         let (stage, requests) = if added.is_empty() || (has_wanted_key && !removed.is_empty()) {

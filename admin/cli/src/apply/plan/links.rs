@@ -18,7 +18,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             if !options.override_manual && was_applied(cluster, name) {
                 plan.keep_manual_change(what, "it was removed by hand");
             } else if fields.secret_key.is_none() {
-                // An export has no secrets, and applying it to another store must succeed.
+                // This is no error: an exported file has no secrets, and applying it to another
+                // store must succeed.
                 plan.leave(what, "a new link needs `secret_file`");
             } else if fields.access_key.is_none() {
                 plan.add_problem(what, "a new link needs `access_key`");

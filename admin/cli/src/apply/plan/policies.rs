@@ -155,7 +155,8 @@ fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
 }
 
 fn layout_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 6] {
-    // The store creates the default policy itself. Generation 1 means that it was never changed.
+    // The store creates the default policy itself, so it has no notes. If it was never changed
+    // (generation 1), its current values count as defaults, which the file may override.
     let is_unchanged = policy.name == DEFAULT_POLICY && policy.generation == 1;
     let setting = |name: &str, now: String, wanted: Option<String>| Setting {
         note: format!("{}/{name}", note_name(&policy.name)),

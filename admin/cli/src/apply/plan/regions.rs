@@ -1,9 +1,10 @@
-//! Plans changes to regions, and reports the parts of a file that only a run in another region can
-//! apply.
+//! Plans changes to regions, and reports the parts of a cluster file that only a run in another
+//! region can apply.
 //!
-//! A worker manages only the nodes and drives of its own region, so a file for several regions must
-//! be applied once in each region. Until then the remaining parts are reported as problems, so that
-//! a run never succeeds with copies missing.
+//! The server that `apply` talks to manages only the nodes and drives of its own region, so a file
+//! for several regions must be applied once in each region. Until then the remaining parts are
+//! reported as problems, so that a run never succeeds while objects would lack their copies in a
+//! region.
 //!
 //! A *note* is the server's record of the value that `apply` last set, such as
 //! `bucket/films/policy`. It lets `apply` detect manual changes.

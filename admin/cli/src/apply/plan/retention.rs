@@ -22,7 +22,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         let what = format!("bucket {name}");
         let is_not_created = plan.left.iter().any(|it| it.what == what);
         let now = match cluster.retention.get(name) {
-            // The bucket may belong to another account.
+            // Skip a bucket with a problem, because it may belong to another account.
             _ if plan.has_problem(&what) => continue,
             Some(now) => now,
             None if is_not_created => continue,

@@ -91,11 +91,13 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             plan.leave(what, reason);
             continue;
         }
-        // A file in another folder may be the same file after a move. Records written by releases
-        // up to 0.23.0 have neither an id nor a path.
+        // The entity was also applied from another path, or has been recreated with another id. The
+        // other path may be this same file before it was moved, so `--yes` can override this. Notes
+        // written by releases up to 0.23.0 have neither an id nor a path, and count as another
+        // origin too.
         let has_other_origin = *applied_id != entity.id || origins != [file.path.as_str()];
-        // If the file has no entity of this kind left, it may have been replaced by an unrelated
-        // file.
+        // If the file has no entity of this kind left, the file itself may have been replaced by an
+        // unrelated one.
         let is_last_of_kind = file.iam_names().all(|it| it.0 != kind);
         let needs_yes = has_other_origin || is_last_of_kind;
         if !options.prune || (needs_yes && !options.override_manual) {
