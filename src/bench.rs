@@ -102,7 +102,7 @@ impl Bench {
         let client_cpu_seconds = own_cpu_seconds() - cpu_before;
         let server = meter.map(|meter| meter.end()).transpose()?;
         if self.args.cleanup {
-            self.clean_up(outcome.used, created_bucket).await?;
+            self.clean_up(outcome.used_numbers, created_bucket).await?;
         }
         let report = Report::new(self.parameters(), &outcome, client_cpu_seconds, server);
         out(&if self.args.json {
@@ -156,12 +156,14 @@ impl Bench {
         let outcome = self
             .run_on_each(Workload::Put, self.args.objects, "prepare")
             .await?;
-        none_failed(&outcome).context("can't prepare the objects")
+        ensure_no_failures(&outcome).context("can't prepare the objects")
     }
 
-    async fn clean_up(&self, used: u64, created_bucket: bool) -> anyhow::Result<()> {
-        let outcome = self.run_on_each(Workload::Delete, used, "clean up").await?;
-        none_failed(&outcome).context("can't clean up")?;
+    async fn clean_up(&self, used_numbers: u64, created_bucket: bool) -> anyhow::Result<()> {
+        let outcome = self
+            .run_on_each(Workload::Delete, used_numbers, "clean up")
+            .await?;
+        ensure_no_failures(&outcome).context("can't clean up")?;
         if created_bucket {
             let deleted =
                 self.bucket_request(Call::new(Method::DELETE, None), StatusCode::NO_CONTENT);
@@ -253,7 +255,7 @@ impl Bench {
     }
 }
 
-fn none_failed(outcome: &Outcome) -> anyhow::Result<()> {
+fn ensure_no_failures(outcome: &Outcome) -> anyhow::Result<()> {
     match outcome.stats.failures.values().next() {
         None => Ok(()),
         Some(first) => bail!(

@@ -80,7 +80,7 @@ fn check(args: &CheckConfigArgs) -> anyhow::Result<Report> {
     let problems = paths::problems(&config, args.role);
     match args.role {
         Some(role) => {
-            warnings.extend(role.unused(&settings_in(&text)));
+            warnings.extend(role.unused_warnings(&settings_in(&text)));
             errors.extend(problems);
             // Otherwise the role check would report a missing folder a second time.
             if errors.is_empty() {

@@ -123,7 +123,7 @@ pub(crate) struct ServeArgs {
         env = "HOLDFAST_DRIVE",
         num_args = 1..,
         value_delimiter = ',',
-        value_parser = PathBufValueParser::new().map(crate::config::with_home)
+        value_parser = PathBufValueParser::new().map(crate::config::expand_home)
     )]
     pub(crate) drive: Vec<PathBuf>,
     /// Without --drive: how many folders in DATA/drives the first start uses [default: as many as
@@ -321,7 +321,7 @@ pub(crate) struct AdminArgs {
 }
 
 /// The heading of the flags that every `admin` command takes.
-const GLOBAL: &str = "Global options";
+const GLOBAL_HEADING: &str = "Global options";
 
 /// The endpoint of the admin API and the key to sign with.
 #[derive(Debug, Args, Default)]
@@ -330,34 +330,34 @@ pub(crate) struct ConnectionArgs {
     #[arg(
         long,
         global = true,
-        help_heading = GLOBAL,
+        help_heading = GLOBAL_HEADING,
         value_name = "URL",
         env = "HOLDFAST_ADMIN_ENDPOINT"
     )]
     pub(crate) endpoint: Option<String>,
     /// For https: trust only the certificates in this PEM file. The server's own certificate works,
     /// even if it is self-signed.
-    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_CA_FILE")]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "FILE", env = "HOLDFAST_CA_FILE")]
     pub(crate) ca_file: Option<PathBuf>,
     /// Connect over TLS to a gateway or worker of the cluster that issued the peer certificate in
     /// this folder, even if its listener has no HTTPS.
-    #[arg(long, global = true, help_heading = GLOBAL, value_name = "DIR", env = "HOLDFAST_ADMIN_PEER_CERTS")]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "DIR", env = "HOLDFAST_ADMIN_PEER_CERTS")]
     pub(crate) peer_certs: Option<PathBuf>,
     /// The server's data folder, which has its root key [default: from the server's configuration,
     /// or ./holdfast-data]. HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY override that key;
     /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are used if there is no other.
-    #[arg(long, global = true, help_heading = GLOBAL)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     #[arg(value_name = "DIR", env = "HOLDFAST_DATA", value_parser = folder())]
     pub(crate) data: Option<PathBuf>,
     /// The server's configuration file, from which the endpoint and the key are found
     /// [default: /etc/holdfast/holdfast.toml].
-    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "FILE", env = "HOLDFAST_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     /// The region that requests are signed for [default: the server's].
-    #[arg(long, global = true, help_heading = GLOBAL, value_name = "REGION", env = "HOLDFAST_REGION")]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "REGION", env = "HOLDFAST_REGION")]
     pub(crate) region: Option<String>,
     /// Print the API's response as JSON.
-    #[arg(long, global = true, help_heading = GLOBAL)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     pub(crate) json: bool,
 }
 

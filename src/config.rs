@@ -247,7 +247,7 @@ impl Config {
         let (name, text) = (file.display(), Self::text_of(file)?);
         let (config, warnings) = Self::parse(&text).with_context(|| name.to_string())?;
         let warnings = warnings.iter().map(ToString::to_string);
-        for warning in warnings.chain(role.unused(&settings_in(&text))) {
+        for warning in warnings.chain(role.unused_warnings(&settings_in(&text))) {
             tracing::warn!("{name}: {warning}");
         }
         Ok(config)
@@ -379,7 +379,7 @@ impl Config {
 
 /// Rewrites a message of the TOML parser in the manual's terms.
 fn without_rust_types(message: &str) -> String {
-    const TERMS: [(&str, &str); 5] = [
+    const REPLACEMENTS: [(&str, &str); 5] = [
         (
             "expected u64",
             "expected a whole number, or a size or duration in quotes",
@@ -396,7 +396,7 @@ fn without_rust_types(message: &str) -> String {
         ),
     ];
     let mut plain = message.to_owned();
-    for (term, replacement) in TERMS {
+    for (term, replacement) in REPLACEMENTS {
         plain = plain.replace(term, replacement);
     }
     plain
@@ -454,7 +454,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
 
 /// Validates a domain name.
 pub(crate) fn check_domain(domain: &str) -> Result<(), String> {
-    let label_is_good = |label: &str| {
+    let is_valid_label = |label: &str| {
         !label.is_empty()
             && label.len() <= 63
             && !label.starts_with('-')
@@ -463,7 +463,7 @@ pub(crate) fn check_domain(domain: &str) -> Result<(), String> {
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b == b'-')
     };
-    if domain.len() <= 253 && domain.split('.').all(label_is_good) {
+    if domain.len() <= 253 && domain.split('.').all(is_valid_label) {
         Ok(())
     } else {
         Err(format!("`{domain}` is not a host name"))
@@ -487,13 +487,13 @@ fn data<'de, D: Deserializer<'de>>(deserializer: D) -> Result<PathBuf, D::Error>
 
 /// Returns the path of a setting with `~` expanded, or `None` if it is empty.
 pub(crate) fn path_if_set(path: &Path) -> Option<PathBuf> {
-    (!path.as_os_str().is_empty()).then(|| with_home(path.to_owned()))
+    (!path.as_os_str().is_empty()).then(|| expand_home(path.to_owned()))
 }
 
 /// Expands a leading `~` to the home folder. Shells do this, but configuration files and a
 /// container's environment don't. An existing folder that is literally named `~` is used as is,
 /// because earlier releases created one.
-pub(crate) fn with_home(path: PathBuf) -> PathBuf {
+pub(crate) fn expand_home(path: PathBuf) -> PathBuf {
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
     let (Ok(below), Some(home)) = (path.strip_prefix("~"), home) else {
         return path;

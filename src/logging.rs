@@ -45,11 +45,11 @@ pub(crate) fn start() -> anyhow::Result<()> {
 
 /// While this value exists, the text log shows only warnings and errors, so that the first output
 /// of a new store is its banner. It changes nothing for the JSON log, or when HOLDFAST_LOG is set.
-pub(crate) struct Quiet(());
+pub(crate) struct QuietGuard(());
 
 static IS_QUIET: AtomicBool = AtomicBool::new(false);
 
-impl Quiet {
+impl QuietGuard {
     pub(crate) fn begin() -> Self {
         let filter = std::env::var("HOLDFAST_LOG").unwrap_or_default();
         IS_QUIET.store(filter.trim().is_empty(), Ordering::Relaxed);
@@ -57,7 +57,7 @@ impl Quiet {
     }
 }
 
-impl Drop for Quiet {
+impl Drop for QuietGuard {
     fn drop(&mut self) {
         IS_QUIET.store(false, Ordering::Relaxed);
     }

@@ -91,7 +91,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     }
 
     crate::logging::start()?;
-    given.warn_of_others(&used, "see migrate.md for those that this store uses");
+    given.warn_of_unused(&used, "see migrate.md for those that this store uses");
     if args.quiet {
         tracing::warn!(
             "ignoring --quiet, --json and --anonymous: set HOLDFAST_LOG and HOLDFAST_LOG_FORMAT"
@@ -105,26 +105,26 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         .as_ref()
         .map(|it| stored_settings::volume_settings(&it.volume));
     let volume_settings = volume_settings.transpose()?.unwrap_or_default();
-    let more_certs = certs.iter().filter(|_| uses_certs);
-    let more_certs = more_certs.flat_map(certificates_in_subfolders).collect();
+    let extra_certs = certs.iter().filter(|_| uses_certs);
+    let extra_certs = extra_certs.flat_map(certificates_in_subfolders).collect();
     let unused_certs = certs.filter(|_| tls.is_none());
     if !folders.is_legacy {
         used = used.overriding(volume_settings);
         used.refuse_untranslatable()?;
     }
-    if folders.are_new() {
+    if folders.is_new_store() {
         let mut given = folders.given.iter();
         given.try_for_each(|it| crate::config::check_expanded(it).map_err(anyhow::Error::msg))?;
     }
     let mut findings = Vec::new();
-    if folders.are_new() && args.serve.shared_disk != Some(true) {
+    if folders.is_new_store() && args.serve.shared_disk != Some(true) {
         findings.extend(folders.check_mounts()?);
         root_disk::refuse(&folders.given, &used)?;
     }
     (args.serve.listen, args.serve.admin_listen) = (Some(listen.main), Some(admin.main));
     let mut settings = settings(args.serve, &folders, &used)?;
     settings.tls = tls;
-    sizing::fit(
+    sizing::derive_sizes(
         &mut settings,
         &folders,
         &used,
@@ -145,13 +145,13 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     settings.buckets = buckets::names(&settings.buckets, &[])?;
     folders.create_drives()?;
     let server = MinioServer {
-        retired: Volume::open_retired(&folders.given, given.kms_key().ok().flatten()).ok(),
+        retired_volume: Volume::open_retired(&folders.given, given.kms_key().ok().flatten()).ok(),
         folders,
         takeover,
         variables: given,
         unused_certs,
-        more_certs,
-        more_addresses: [listen.others, admin.others],
+        extra_certs,
+        extra_addresses: [listen.others, admin.others],
         findings,
         subfolders: subfolders.into_iter().collect(),
     };
@@ -167,7 +167,7 @@ impl ServerArgs {
         ];
         // Ignore HOLDFAST_DATA, which the container image sets for `serve`.
         let from_variable =
-            std::env::var_os("HOLDFAST_DATA").map(|it| crate::config::with_home(it.into()));
+            std::env::var_os("HOLDFAST_DATA").map(|it| crate::config::expand_home(it.into()));
         let data = self
             .serve
             .data

@@ -30,15 +30,15 @@ use crate::roles::storage_node::StorageNode;
 use crate::roles::worker::this_process;
 use crate::roles::{Cluster, Drives, RoleParts, Roles, WorkerParts};
 use crate::start::{
-    Banner, DataFolder, Prepared, RunRecord, Settings, buckets, check_plan, has_store, prepare,
-    process, root_key, stop,
+    Banner, DataFolder, PreparedStore, RunRecord, Settings, buckets, check_plan, has_store,
+    prepare, process, root_key, stop,
 };
 use crate::{block_on, minio_server};
 
 /// Serves until it is told to stop.
 pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
     crate::logging::start()?;
-    Variables::from_process().warn_of_others(
+    Variables::from_process().warn_of_unused(
         &Variables::default(),
         "only `holdfast server` reads MinIO's variables",
     );
@@ -75,14 +75,14 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         .collect();
     // Reject an invalid plan before any folder is created.
     check_plan(&settings.data, &settings.requested)?;
-    let quiet = (!has_store(&settings.data)).then(crate::logging::Quiet::begin);
+    let quiet = (!has_store(&settings.data)).then(crate::logging::QuietGuard::begin);
     let environment_key = root_key::from_environment()?.or_else(|| settings.minio_key.clone());
     if environment_key.is_none() {
         root_key::check_key_location(&settings)?;
     }
     let https = Https::load(settings.tls.clone(), &settings.data).context("can't serve HTTPS")?;
-    let more_certs = server.iter().flat_map(|it| it.more_certs.clone());
-    let https = https.with_more(more_certs.collect());
+    let extra_certs = server.iter().flat_map(|it| it.extra_certs.clone());
+    let https = https.with_more(extra_certs.collect());
     let tls = https.tls();
     // Bind first, so that a port conflict does not leave a partly created store behind.
     let s3_listener = listen(settings.listen, "S3").await?;
@@ -92,7 +92,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         admin: admin_listener.local_addr()?,
     };
 
-    let more = server.as_ref().map(|it| it.more_addresses.clone());
+    let more = server.as_ref().map(|it| it.extra_addresses.clone());
     let [more_s3, more_admin] = more.unwrap_or_default();
     let s3_listener = bind_additional(s3_listener, more_s3, addresses.s3.port()).await;
     let admin_listener = bind_additional(admin_listener, more_admin, addresses.admin.port()).await;
@@ -118,7 +118,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     store
         .admin()
         .findings
-        .of_start
+        .startup_findings
         .lock()
         .extend(root_key_finding);
     if let Some(server) = &mut server {
@@ -131,13 +131,13 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
             }
         }
     }
-    store.admin().await_census().await;
+    store.admin().wait_for_census().await;
     banner.protection_view = store.admin().default_promise().await;
     banner.print(&buckets::create_missing(&metadata, &settings).await);
     let folder_watch = server.map(|it| it.watch_folders(metadata.clone(), settings.clone()));
     drop((quiet, metadata));
 
-    let renewing = tls.clone().map(|tls| tokio::spawn(tls.watch()));
+    let renewal_task = tls.clone().map(|tls| tokio::spawn(tls.watch()));
     let transport = |proxies| Transport {
         tls: tls.clone(),
         proxies,
@@ -162,8 +162,8 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     );
     let (s3, _) = tokio::join!(s3, admin);
     drop(folder_watch);
-    if let Some(renewing) = renewing {
-        renewing.abort();
+    if let Some(renewal_task) = renewal_task {
+        renewal_task.abort();
     }
     store.stop().await?;
     if database_lock.is_some_and(|database_lock| database_lock.lost().is_cancelled()) {
@@ -197,7 +197,7 @@ struct SingleServer {
 impl SingleServer {
     /// Starts the roles. `stop` is cancelled if the drives turn out to belong to another database.
     async fn start(
-        prepared: Prepared,
+        prepared: PreparedStore,
         settings: &Settings,
         https: Https,
         stop: &CancellationToken,
@@ -205,7 +205,7 @@ impl SingleServer {
         let run = RunRecord::begin(prepared.data.root());
         let requests = RequestHealth::new(this_process(), settings.alerts.delay())
             .behind(&settings.proxies)
-            .after_crashes(run.unclean_restarts);
+            .with_unclean_restarts(run.unclean_restarts);
         let cluster = Cluster {
             id: prepared.fixed.cluster,
             first_region: prepared.fixed.region.clone(),
@@ -237,12 +237,12 @@ impl SingleServer {
         let alerts = settings.alerts.start(data.root(), None)?;
         let mut tasks = Vec::from_iter(prepared.deferred_changes);
         if cluster.metadata.is_embedded() {
-            let following =
+            let journal_resizing =
                 journal_size::follow(cluster.metadata.clone(), admin.risk.clone(), cluster.clock);
-            tasks.push(AbortOnDropHandle::new(tokio::spawn(following)));
+            tasks.push(AbortOnDropHandle::new(tokio::spawn(journal_resizing)));
         }
         let lost_after = Duration::from_secs(settings.worker.drive_gone_seconds);
-        let key_shares = Arc::clone(admin).keep_key_shares(lost_after);
+        let key_shares = Arc::clone(admin).maintain_key_shares(lost_after);
         tasks.push(AbortOnDropHandle::new(tokio::spawn(key_shares)));
         if let Some(alerts) = &alerts {
             alerts.watch_worker(admin);
@@ -270,10 +270,10 @@ impl SingleServer {
     async fn stop(self) -> Result<(), MarkError> {
         drop((self.alerts, self.tasks));
         self.roles.stop().await;
-        let marked = self.node.stop().await;
+        let marker_result = self.node.stop().await;
         self.metadata.close().await;
         drop((self.run, self.data));
-        marked
+        marker_result
     }
 }
 

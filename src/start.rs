@@ -26,7 +26,7 @@ pub(crate) use self::data_folder::{DataFolder, has_store, ignore_in_git, root_ke
 pub(crate) use self::first_start::{check_plan, cluster_of};
 pub(crate) use self::journal::read_only_file_stores;
 pub(crate) use self::machine::clock::MachineClock;
-pub(crate) use self::prepare::{Prepared, prepare};
+pub(crate) use self::prepare::{PreparedStore, prepare};
 pub(crate) use self::root_key::{ACCESS_KEY, SECRET_KEY, read as read_root_key};
 pub(crate) use self::run_record::RunRecord;
 pub(crate) use self::s3_settings::S3Settings;

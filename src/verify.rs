@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::block_on;
 use crate::config::{Config, METADATA_URL, MetadataConfig};
-use crate::roles::gateway::unobserved_blobs;
+use crate::roles::gateway::blobs_without_reporting;
 use crate::start::inspect;
 use crate::start::journal::file_stores_in_use;
 
@@ -74,14 +74,14 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
     let store: Arc<dyn FragmentStore> = Arc::clone(&opened.store) as Arc<dyn FragmentStore>;
     let verifier = Verifier {
         metadata: opened.metadata.clone(),
-        blobs: unobserved_blobs(Arc::clone(&store)),
+        blobs: blobs_without_reporting(Arc::clone(&store)),
         store,
         journal: file_stores_in_use(&opened.store, &opened.metadata),
         clock: Arc::clone(&opened.clock),
         region: opened.region.clone(),
         grace_ms: grace_ms(&config.worker),
         is_live: false,
-        patience: Duration::ZERO,
+        wait_budget: Duration::ZERO,
     };
     let watch = Watch::new();
     let progress = show_progress(watch.clone(), args.json);

@@ -152,12 +152,12 @@ impl Catalog {
     pub(crate) async fn bucket_view(&self, bucket: Bucket) -> Result<BucketView, AdminError> {
         let mut usage = self.metadata.bucket_usage(bucket.id).await?;
         if let Some(import) = self.metadata.imports(Some(bucket.id)).await?.pop() {
-            usage = with_uncopied(usage, &import);
+            usage = with_uncopied_objects(usage, &import);
         }
         let counted = if bucket.quota.is_none() {
             None
         } else {
-            Some(self.metadata.bucket_stored(bucket.id).await?)
+            Some(self.metadata.bucket_quota_usage(bucket.id).await?)
         };
         let rate = self.bucket_limit(&bucket).await?;
         let context = self.metadata.request_context(None, Some(&bucket.name));
@@ -186,7 +186,7 @@ impl Catalog {
 
 /// Adds the objects of an imported bucket that have not been copied yet and are still served from
 /// the other store. The figure is an estimate from that store's last listing.
-pub(crate) fn with_uncopied(usage: Usage, import: &Import) -> Usage {
+pub(crate) fn with_uncopied_objects(usage: Usage, import: &Import) -> Usage {
     let job = &import.job;
     if job.phase.is_detached() || job.was_copied {
         return usage;

@@ -89,7 +89,12 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(minio_volume::findings(facts));
         findings.extend(samples::finding(facts));
         findings.extend(access_policies::findings(facts));
-        findings.extend(facts.background.iter().flat_map(|it| it.of_start.clone()));
+        findings.extend(
+            facts
+                .background
+                .iter()
+                .flat_map(|it| it.startup_findings.clone()),
+        );
         findings.extend(maintenance::failing_workers(facts));
     }
     findings.extend(processes::restarts::findings(facts));

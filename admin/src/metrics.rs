@@ -47,33 +47,33 @@ impl Admin {
         let mut rollbacks = Page(String::new());
         let (facts, drive_stats, demand_usage, tables, (), ()) = tokio::join!(
             self.gather_facts(),
-            self.upkeep.drives.host.stats(),
+            self.maintenance_control.drives.host.stats(),
             regions::demand_usage(self),
             database::tables(self),
-            buckets::show(self, &mut page),
-            metadata::show_rollbacks(self, &mut rollbacks),
+            buckets::export(self, &mut page),
+            metadata::export_rollbacks(self, &mut rollbacks),
         );
         page.0.push_str(&rollbacks.0);
-        findings::show(&facts, &mut page);
-        database::show(&facts, tables, &mut page);
-        data_path::show(&self.metrics.blobs, &mut page);
-        drives::show(self, drive_stats, &mut page);
-        repair::show(self, &mut page);
+        findings::export(&facts, &mut page);
+        database::export(&facts, tables, &mut page);
+        data_path::export(&self.metrics.blobs, &mut page);
+        drives::export(self, drive_stats, &mut page);
+        repair::export(self, &mut page);
         let background = facts.background.unwrap_or_default();
-        history::show(&background.history, &mut page);
-        links::show(&background.links, &mut page);
-        regions::show_points(&background.history.points, &background.lags, &mut page);
-        regions::show(background.lags, &mut page);
-        regions::show_demand(demand_usage, &mut page);
-        checks::show(self, &mut page);
-        metadata::show(self, &mut page);
-        lifecycle::show(self, &mut page);
-        webhooks::show(self, &mut page);
+        history::export(&background.history, &mut page);
+        links::export(&background.links, &mut page);
+        regions::export_safe_points(&background.history.points, &background.lags, &mut page);
+        regions::export(background.lags, &mut page);
+        regions::export_demand(demand_usage, &mut page);
+        checks::export(self, &mut page);
+        metadata::export(self, &mut page);
+        lifecycle::export(self, &mut page);
+        webhooks::export(self, &mut page);
         let nodes = self.nodes.as_ref();
-        regions::show_spools(nodes.map(|nodes| &nodes.store), &mut page);
-        peers::show(nodes.map(|nodes| nodes.store.certificates()), &mut page);
-        process::show(&self.facts, &mut page);
-        outcomes::show(&self.facts.requests, &mut page);
+        regions::export_spools(nodes.map(|nodes| &nodes.store), &mut page);
+        peers::export(nodes.map(|nodes| nodes.store.certificates()), &mut page);
+        process::export(&self.facts, &mut page);
+        outcomes::export(&self.facts.requests, &mut page);
         Ok(page.0)
     }
 }
@@ -90,10 +90,10 @@ pub(crate) fn gateway_page(
     let requests = requests
         .map_err(|error| AdminError::internal(format!("metrics can't be written: {error}")))?;
     let mut page = Page(requests);
-    data_path::show(blobs, &mut page);
-    drives::show_states(nodes.drives(), &mut page);
-    peers::show(Some(nodes.certificates()), &mut page);
-    process::show(facts, &mut page);
-    outcomes::show(&facts.requests, &mut page);
+    data_path::export(blobs, &mut page);
+    drives::export_states(nodes.drives(), &mut page);
+    peers::export(Some(nodes.certificates()), &mut page);
+    process::export(facts, &mut page);
+    outcomes::export(&facts.requests, &mut page);
     Ok(page.0)
 }

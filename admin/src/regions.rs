@@ -246,7 +246,7 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
     if after.is_none() {
         tracing::warn!(region = name, "forgetting a region");
         admin.metadata.mark_forgotten(&region).await?;
-        admin.metadata.keep_loss_points(&region).await?;
+        admin.metadata.save_loss_snapshots(&region).await?;
         remove_drives(admin, &region).await?;
         // Remove the region's processes, or the status would report them as offline for a day.
         for seen in &processes {

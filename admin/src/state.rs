@@ -28,7 +28,7 @@ pub struct Admin {
     /// `None` with SQLite.
     pub marks: Option<holdfast_workers::Marks>,
     /// Background work and the set of drives.
-    pub upkeep: Arc<Maintenance>,
+    pub maintenance_control: Arc<Maintenance>,
     /// The storage nodes. `None` if this process has all drives itself.
     pub nodes: Option<Arc<NodeSet>>,
     /// The manager of metadata backups.

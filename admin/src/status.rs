@@ -31,11 +31,11 @@ use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
 use holdfast_workers::Risk;
 
-use crate::buckets::{is_served_in_place, usage_view, with_uncopied};
-use crate::findings::causes::grouped;
+use crate::buckets::{is_served_in_place, usage_view, with_uncopied_objects};
+use crate::findings::causes::group_by_cause;
 use crate::findings::database::write_stop::{with_write_stop, write_stop};
 use crate::findings::evaluate;
-use crate::findings::processes::requests::observed;
+use crate::findings::processes::requests::with_request_failures;
 use crate::http::route::{Call, Reply, handlers};
 use crate::maintenance::backups::restore_point_view;
 use crate::maintenance::clock::clock_view;
@@ -89,7 +89,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     // This also loads the latest set of drives, which the facts should see.
     let drives = admin.drive_views().await;
     let facts = admin.gather_facts().await;
-    let findings = grouped(&facts, evaluate(&facts));
+    let findings = group_by_cause(&facts, evaluate(&facts));
     let lags = facts.background.iter().flat_map(|it| &it.lags.owed);
     let last_backup = facts.records.iter().flat_map(|it| &it.last_backup).next();
     let lost_versions = admin.metadata.count_lost_versions().await?;
@@ -99,7 +99,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     in_place.retain(is_served_in_place);
     let stop = facts.database.as_ref().and_then(write_stop);
     let readiness = with_write_stop(admin.readiness().await, stop);
-    let readiness = observed(readiness, &findings, &facts.region);
+    let readiness = with_request_failures(readiness, &findings, &facts.region);
     let mut status = StatusView {
         drive_count: DriveCount {
             total: drives.len() as u64,
@@ -143,11 +143,17 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         uptime_seconds: admin.facts.began.elapsed().as_secs(),
         readiness,
         drives,
-        space: space_view(admin.upkeep.drives.host.space(&admin.drives.drives())),
+        space: space_view(
+            admin
+                .maintenance_control
+                .drives
+                .host
+                .space(&admin.drives.drives()),
+        ),
         space_forecast: admin.space_history.forecast(&admin.drives.drives()),
         room: admin.room().await?,
         buckets: totals.buckets,
-        objects: usage_view(in_place.iter().fold(totals.usage, with_uncopied)),
+        objects: usage_view(in_place.iter().fold(totals.usage, with_uncopied_objects)),
         open_uploads: totals.open_uploads,
         at_risk: admin.current_risk().as_ref().map(risk_view),
         lost_versions,
@@ -166,7 +172,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         journal: admin.metadata.journal_status().map(journal_view),
         reconcile_pending_since_ms,
         clock: clock_view(admin.metadata.clock_status()),
-        workers: admin.upkeep.workers(),
+        workers: admin.maintenance_control.workers(),
     };
     if old_copies.is_partial {
         let field = "old_copies".to_owned();

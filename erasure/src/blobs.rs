@@ -75,8 +75,8 @@ pub struct Blobs {
     /// deletes of an earlier lease holder.
     pub(crate) generation: Option<u64>,
     /// See [`Blobs::for_region_copies`].
-    pub(crate) copies_regions: bool,
-    /// See [`Blobs::yielding`].
+    pub(crate) is_for_region_copies: bool,
+    /// See [`Blobs::with_rest_factor`].
     pub(crate) rest_factor: u32,
     /// See [`Blobs::for_download`].
     pub(crate) client: Option<Arc<Client>>,
@@ -159,7 +159,7 @@ impl Blobs {
             shared: Arc::new(shared),
             sharer: Sharer::default(),
             generation: None,
-            copies_regions: false,
+            is_for_region_copies: false,
             rest_factor: 0,
             client: None,
             spool_reader: None,
@@ -202,7 +202,7 @@ impl Blobs {
     #[must_use]
     pub fn for_region_copies(&self) -> Self {
         Self {
-            copies_regions: true,
+            is_for_region_copies: true,
             ..self.clone()
         }
     }
@@ -211,7 +211,7 @@ impl Blobs {
     /// throttled rebuild reads few stripes at a time (a *run*), and after each run sleeps
     /// `rest_factor` times as long as the run took. A factor of 0 disables throttling.
     #[must_use]
-    pub fn yielding(&self, rest_factor: u32) -> Self {
+    pub fn with_rest_factor(&self, rest_factor: u32) -> Self {
         Self {
             rest_factor,
             ..self.clone()
@@ -223,7 +223,7 @@ impl Blobs {
     pub(crate) fn store_for_puts(&self, spares: SpareDrives) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
         let is_upload = spares == SpareDrives::Allowed;
-        let slow = (is_upload || self.copies_regions).then(|| store.for_slow_writes());
+        let slow = (is_upload || self.is_for_region_copies).then(|| store.for_slow_writes());
         slow.flatten().unwrap_or_else(|| Arc::clone(store))
     }
 

@@ -39,18 +39,18 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// Maximum wait for a share once the response has begun. The client can no longer be told to retry,
 /// only disconnected.
-const CONTINUED_WAIT: Duration = Duration::from_secs(600);
+const MAX_WAIT_MID_RESPONSE: Duration = Duration::from_secs(600);
 
 /// The budget counts as exhausted once a request has waited this long. A shorter wait may just be
 /// for spare memory that is about to be returned.
-const OVERDUE: Duration = Duration::from_secs(2);
+const EXHAUSTED_AFTER: Duration = Duration::from_secs(2);
 
 /// Maximum number of waiting requests. More would not be served within [`MAX_WAIT`] anyway.
 const MAX_WAITING: usize = 4096;
 
 /// One caller (an access key, or the address of an anonymous client) must leave 1/8 of the budget
 /// to others, however many addresses its requests come from.
-const RESERVED_PART: u64 = 8;
+const RESERVE_DIVISOR: u64 = 8;
 
 /// Memory counts as plentiful only while at most this much is in use, however large the budget is.
 /// That is enough for a few dozen streams to save CPU time by reading more stripes at once. A
@@ -121,7 +121,7 @@ struct Queue {
 
 /// Whether a request's response has begun, which decides the effect of a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum ResponseStage {
     /// If refused, the client gets 503 and retries.
     New,
     /// If refused, the response is truncated. Such a request is always admitted to the queue and is
@@ -131,7 +131,7 @@ enum Stage {
 
 #[derive(Debug, Default)]
 struct Account {
-    held: u64,
+    held_units: u64,
     waiting: VecDeque<Waiter>,
 }
 
@@ -140,7 +140,7 @@ struct Waiter {
     /// Sequence number in order of arrival.
     number: u64,
     units: u64,
-    stage: Stage,
+    stage: ResponseStage,
     since: Instant,
     /// Signals the grant. Dropped without sending if the waiter is evicted.
     granted: oneshot::Sender<()>,
@@ -177,7 +177,7 @@ impl Budget {
     /// # Errors
     /// `Busy` after ten seconds, or immediately if the queue is full.
     pub async fn acquire(&self, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
-        self.wait(Stage::New, bytes, sharer).await
+        self.wait(ResponseStage::New, bytes, sharer).await
     }
 
     /// Like `acquire`, but does not wait.
@@ -199,21 +199,21 @@ impl Budget {
     /// [`Self::acquire`] for a request whose response has begun.
     ///
     /// # Errors
-    /// `Busy` after [`CONTINUED_WAIT`].
+    /// `Busy` after [`MAX_WAIT_MID_RESPONSE`].
     pub(crate) async fn acquire_to_continue(
         &self,
         bytes: u64,
         sharer: Sharer,
     ) -> Result<Share, Busy> {
-        self.wait(Stage::Begun, bytes, sharer).await
+        self.wait(ResponseStage::Begun, bytes, sharer).await
     }
 
-    async fn wait(&self, stage: Stage, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
+    async fn wait(&self, stage: ResponseStage, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
         let units = bytes.div_ceil(UNIT_BYTES).min(self.shared.units_per_sharer);
         let busy = self.busy();
         let max_wait = match stage {
-            Stage::New => MAX_WAIT,
-            Stage::Begun => CONTINUED_WAIT,
+            ResponseStage::New => MAX_WAIT,
+            ResponseStage::Begun => MAX_WAIT_MID_RESPONSE,
         };
         let (entry, granted) = self.shared.enter(sharer, units, stage).ok_or(busy)?;
         match tokio::time::timeout(max_wait, granted).await {
@@ -253,7 +253,7 @@ impl Budget {
             return None;
         }
         queue.used += units;
-        queue.sharers.entry(sharer).or_default().held += units;
+        queue.sharers.entry(sharer).or_default().held_units += units;
         Some(Share {
             shared: Arc::clone(&self.shared),
             sharer,
@@ -262,14 +262,14 @@ impl Budget {
     }
 
     /// Returns whether any request is waiting for a share.
-    pub(crate) fn is_waited_for(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         self.shared.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Returns whether a request has waited for `OVERDUE` or longer.
+    /// Returns whether a request has waited for `EXHAUSTED_AFTER` or longer.
     pub(crate) fn is_exhausted(&self) -> bool {
-        let is_overdue = |since: Instant| since.elapsed() >= OVERDUE;
-        self.is_waited_for()
+        let is_overdue = |since: Instant| since.elapsed() >= EXHAUSTED_AFTER;
+        self.has_waiters()
             && self
                 .shared
                 .queue
@@ -290,10 +290,10 @@ impl Shared {
         self: &Arc<Self>,
         sharer: Sharer,
         units: u64,
-        stage: Stage,
+        stage: ResponseStage,
     ) -> Option<(QueueEntry, oneshot::Receiver<()>)> {
         let mut queue = self.queue.lock();
-        if stage == Stage::New && queue.waiting >= MAX_WAITING && !queue.evict_for(sharer) {
+        if stage == ResponseStage::New && queue.waiting >= MAX_WAITING && !queue.evict_for(sharer) {
             return None;
         }
         let (grant, granted) = oneshot::channel();
@@ -309,7 +309,7 @@ impl Shared {
         let account = queue.sharers.entry(sharer).or_default();
         account.waiting.push_back(waiter);
         queue.waiting += 1;
-        self.serve(&mut queue);
+        self.grant_waiters(&mut queue);
         let entry = QueueEntry {
             shared: Arc::clone(self),
             sharer,
@@ -320,7 +320,7 @@ impl Shared {
     }
 
     /// Grants free memory to waiting requests.
-    fn serve(&self, queue: &mut Queue) {
+    fn grant_waiters(&self, queue: &mut Queue) {
         while let Some(next) = queue.next(self) {
             let free = self.units.saturating_sub(queue.used);
             let Some(account) = queue.sharers.get_mut(&next) else {
@@ -329,7 +329,7 @@ impl Shared {
             let Some(waiter) = account.waiting.pop_front_if(|first| first.units <= free) else {
                 break;
             };
-            account.held += waiter.units;
+            account.held_units += waiter.units;
             queue.used += waiter.units;
             queue.waiting -= 1;
             queue.unclaimed.insert(waiter.number);
@@ -343,7 +343,7 @@ impl Shared {
     fn release(&self, queue: &mut Queue, sharer: Sharer, units: u64) {
         queue.used -= units;
         if let Some(account) = queue.sharers.get_mut(&sharer) {
-            account.held -= units;
+            account.held_units -= units;
         }
     }
 }
@@ -359,28 +359,28 @@ impl Queue {
         let may_hold =
             |units| units <= limits.units_per_sharer || limits.units_per_sharer == limits.units;
         // Slow uploads hold their memory for minutes, so one caller leaves some to the others.
-        let per_caller = limits.units - limits.units / RESERVED_PART;
+        let per_caller = limits.units - limits.units / RESERVE_DIVISOR;
         let mut by_caller = HashMap::<u64, u64>::new();
         if self.used > per_caller / 2 {
             for (sharer, account) in &self.sharers {
                 if let Some(caller) = sharer.caller() {
-                    *by_caller.entry(caller).or_default() += account.held;
+                    *by_caller.entry(caller).or_default() += account.held_units;
                 }
             }
         }
         let leaves_reserve = |sharer: Sharer, units| {
-            let held = sharer.caller().and_then(|it| by_caller.get(&it));
-            held.is_none_or(|held| *held == 0 || held + units <= per_caller)
+            let held_units = sharer.caller().and_then(|it| by_caller.get(&it));
+            held_units.is_none_or(|held_units| *held_units == 0 || held_units + units <= per_caller)
         };
         self.sharers
             .iter()
             .filter_map(|(sharer, it)| {
                 let first = it.waiting.front()?;
                 let is_allowed =
-                    may_hold(it.held + first.units) && leaves_reserve(*sharer, first.units);
-                is_allowed.then_some((it.held, first.number, *sharer))
+                    may_hold(it.held_units + first.units) && leaves_reserve(*sharer, first.units);
+                is_allowed.then_some((it.held_units, first.number, *sharer))
             })
-            .min_by_key(|(held, number, _)| (*held, *number))
+            .min_by_key(|(held_units, number, _)| (*held_units, *number))
             .map(|(.., sharer)| sharer)
     }
 
@@ -403,7 +403,7 @@ impl Queue {
                 let newest = longest
                     .waiting
                     .iter()
-                    .rposition(|it| it.stage == Stage::New)?;
+                    .rposition(|it| it.stage == ResponseStage::New)?;
                 longest.waiting.remove(newest)
             });
         self.waiting -= usize::from(evicted.is_some());
@@ -413,7 +413,7 @@ impl Queue {
     /// Removes a sharer's account if it holds no memory and has no waiters.
     fn remove_if_idle(&mut self, sharer: Sharer) {
         if let Some(account) = self.sharers.get(&sharer)
-            && account.held == 0
+            && account.held_units == 0
             && account.waiting.is_empty()
         {
             self.sharers.remove(&sharer);
@@ -455,7 +455,7 @@ impl Drop for QueueEntry {
             queue.waiting -= 1;
         }
         queue.remove_if_idle(self.sharer);
-        self.shared.serve(&mut queue);
+        self.shared.grant_waiters(&mut queue);
     }
 }
 
@@ -465,10 +465,10 @@ impl Share {
         let units = bytes.div_ceil(UNIT_BYTES);
         let mut queue = self.shared.queue.lock();
         queue.used += units;
-        queue.sharers.entry(self.sharer).or_default().held += units;
+        queue.sharers.entry(self.sharer).or_default().held_units += units;
         let before = std::mem::replace(&mut self.units, units);
         self.shared.release(&mut queue, self.sharer, before);
-        self.shared.serve(&mut queue);
+        self.shared.grant_waiters(&mut queue);
     }
 }
 
@@ -477,7 +477,7 @@ impl Drop for Share {
         let mut queue = self.shared.queue.lock();
         self.shared.release(&mut queue, self.sharer, self.units);
         queue.remove_if_idle(self.sharer);
-        self.shared.serve(&mut queue);
+        self.shared.grant_waiters(&mut queue);
     }
 }
 
@@ -505,7 +505,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_waits_too_long_is_told() {
         let budget = Budget::new(3 * UNIT_BYTES);
-        let held = budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap();
+        let held_units = budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap();
         assert_eq!(budget.used_bytes(), 2 * UNIT_BYTES);
         let start = tokio::time::Instant::now();
         let busy = budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap_err();
@@ -516,7 +516,7 @@ mod tests {
             }
         );
         assert_eq!(start.elapsed(), MAX_WAIT);
-        drop(held);
+        drop(held_units);
         drop(budget.acquire(2 * UNIT_BYTES, ONE).await.unwrap());
         assert_eq!(budget.used_bytes(), 0);
     }
@@ -524,7 +524,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_queue_is_bounded_and_a_cancelled_waiter_leaves_it() {
         let budget = Arc::new(Budget::new(UNIT_BYTES));
-        let held = budget.acquire(1, ONE).await.unwrap();
+        let held_units = budget.acquire(1, ONE).await.unwrap();
         let waiters: Vec<_> = (0..MAX_WAITING)
             .map(|_| {
                 let budget = Arc::clone(&budget);
@@ -541,8 +541,8 @@ mod tests {
             waiter.abort();
             assert!(waiter.await.unwrap_err().is_cancelled());
         }
-        assert!(!budget.is_waited_for());
-        drop(held);
+        assert!(!budget.has_waiters());
+        drop(held_units);
         assert!(budget.acquire(1, ONE).await.is_ok());
     }
 
@@ -612,7 +612,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_has_most_waiting_gives_way_in_a_full_queue() {
         let budget = Arc::new(Budget::new(UNIT_BYTES));
-        let held = budget.acquire(1, ONE).await.unwrap();
+        let held_units = budget.acquire(1, ONE).await.unwrap();
         let crowd: Vec<_> = (0..MAX_WAITING)
             .map(|_| {
                 let budget = Arc::clone(&budget);
@@ -630,7 +630,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert!(!other.is_finished());
-        drop(held);
+        drop(held_units);
         other.await.unwrap().expect("it has its turn");
         let mut refused = 0;
         for one in crowd {
@@ -642,19 +642,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_begun_request_is_neither_refused_nor_displaced_in_a_full_queue() {
         let budget = Arc::new(Budget::new(UNIT_BYTES));
-        let held = budget.acquire(1, ONE).await.unwrap();
+        let held_units = budget.acquire(1, ONE).await.unwrap();
         let begun: Vec<_> = (0..MAX_WAITING + 10)
             .map(|_| {
                 let budget = Arc::clone(&budget);
                 tokio::spawn(async move { budget.acquire_to_continue(1, ONE).await.map(drop) })
             })
             .collect();
-        tokio::time::sleep(OVERDUE / 2).await;
-        assert!(budget.is_waited_for() && !budget.is_exhausted());
+        tokio::time::sleep(EXHAUSTED_AFTER / 2).await;
+        assert!(budget.has_waiters() && !budget.is_exhausted());
         assert!(budget.acquire(1, OTHER).await.is_err());
         tokio::time::sleep(2 * MAX_WAIT).await;
         assert!(budget.is_exhausted());
-        drop(held);
+        drop(held_units);
         for one in begun {
             one.await.unwrap().unwrap();
         }
@@ -664,13 +664,13 @@ mod tests {
     #[tokio::test]
     async fn a_sharer_at_its_limit_waits_and_delays_no_other() {
         let budget = Budget::with_limit_per_sharer(8 * UNIT_BYTES, 4 * UNIT_BYTES);
-        let mut held = budget.acquire(1 << 40, ONE).await.unwrap();
+        let mut held_units = budget.acquire(1 << 40, ONE).await.unwrap();
         let mut waiting = Box::pin(budget.acquire(3 * UNIT_BYTES, ONE));
         assert!(futures::poll!(&mut waiting).is_pending());
         let mut other = budget.try_acquire(4 * UNIT_BYTES, OTHER).unwrap();
         assert!(budget.try_acquire(1, Sharer(3)).is_err());
         other.resize(9 * UNIT_BYTES);
-        held.resize(1);
+        held_units.resize(1);
         assert!(futures::poll!(&mut waiting).is_pending());
         drop(other);
         let _served = waiting.await.unwrap();
@@ -688,13 +688,13 @@ mod tests {
         for _ in 0..500 {
             let sharer = Sharer(random.random_range(0..5));
             let bytes = random.random_range(1..14) * UNIT_BYTES;
-            let held = Duration::from_millis(random.random_range(0..20));
+            let held_units = Duration::from_millis(random.random_range(0..20));
             let patience = Duration::from_millis(random.random_range(0..200));
             let budget = Arc::clone(&budget);
             tasks.push(tokio::spawn(tokio::time::timeout(patience, async move {
                 let share = budget.acquire(bytes, sharer).await;
                 assert!(budget.used_bytes() <= 10 * UNIT_BYTES);
-                tokio::time::sleep(held).await;
+                tokio::time::sleep(held_units).await;
                 drop(share);
             })));
             if random.random_range(0..3) == 0 {

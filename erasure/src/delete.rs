@@ -10,7 +10,7 @@ use holdfast_types::{DriveId, FragmentId};
 use crate::blobs::Blobs;
 
 /// Maximum concurrent deletes per call, enough for a whole blob of the widest layout.
-const CONCURRENT: usize = 48;
+const MAX_CONCURRENT_DELETES: usize = 48;
 
 /// Timeout for one delete. After a timeout the fragment may or may not exist, so the delete must be
 /// retried.
@@ -40,7 +40,7 @@ impl Blobs {
                 let outcome = self.delete_one(drive, &id).await;
                 (drive, id, outcome)
             })
-            .buffered(CONCURRENT);
+            .buffered(MAX_CONCURRENT_DELETES);
         let mut deletion = Deletion::default();
         while let Some((drive, id, outcome)) = outcomes.next().await {
             match outcome {

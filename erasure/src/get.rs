@@ -38,14 +38,14 @@ use crate::blobs::Blobs;
 use crate::budget::{Budget, Busy, Share, Sharer};
 use crate::failure::{FragmentFailure, Reasons};
 use crate::get::reading::Unavailable;
-use crate::get::run::Begun;
+use crate::get::run::ResponseBegun;
 use crate::location::MalformedPlacement;
 
 pub(crate) use self::client::Client;
 pub(crate) use self::download::DownloadLimits;
 pub(crate) use self::prefetch::Prefetcher;
 pub(crate) use self::read_ahead::{memory_needed, memory_of_run, run_stripes, stripes_of};
-pub(crate) use self::spooled::{SpoolReader, Spooling};
+pub(crate) use self::spooled::{SpoolAccess, SpoolReader};
 
 /// The reason why a read ended early. The bytes returned before the error are valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -106,16 +106,16 @@ impl Blobs {
     /// ends or is dropped. While most of the budget is free, it uses two runs of 2 MiB. It uses
     /// more for far drives, and less for a slow client: see [`Blobs::for_download`].
     pub fn get(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
-        self.read(location, range, Begun::No)
+        self.read(location, range, ResponseBegun::No)
     }
 
     /// Like `get`, for a response that has already begun. If too few drives respond, it waits a few
     /// seconds for one to return before it fails, even for its first byte.
-    pub fn get_on(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
-        self.read(location, range, Begun::Yes)
+    pub fn get_continued(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
+        self.read(location, range, ResponseBegun::Yes)
     }
 
-    fn read(&self, location: BlobLocation, range: Range<u64>, begun: Begun) -> BlobStream {
+    fn read(&self, location: BlobLocation, range: Range<u64>, begun: ResponseBegun) -> BlobStream {
         let start = Reader::Start {
             blobs: self.clone(),
             location,
@@ -137,10 +137,15 @@ impl Blobs {
 }
 
 /// Waits for a read's share of `budget`.
-async fn acquire(budget: &Budget, bytes: u64, sharer: Sharer, begun: Begun) -> Result<Share, Busy> {
+async fn acquire(
+    budget: &Budget,
+    bytes: u64,
+    sharer: Sharer,
+    begun: ResponseBegun,
+) -> Result<Share, Busy> {
     match begun {
-        Begun::No => budget.acquire(bytes, sharer).await,
-        Begun::Yes => budget.acquire_to_continue(bytes, sharer).await,
+        ResponseBegun::No => budget.acquire(bytes, sharer).await,
+        ResponseBegun::Yes => budget.acquire_to_continue(bytes, sharer).await,
     }
 }
 
@@ -149,7 +154,7 @@ enum Reader {
         blobs: Blobs,
         location: BlobLocation,
         range: Range<u64>,
-        begun: Begun,
+        begun: ResponseBegun,
     },
     OpenGet(Box<OpenGet>),
     End,

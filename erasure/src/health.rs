@@ -22,12 +22,12 @@ use tokio::time::Instant;
 
 /// How long a drive is suspect. The first period is long enough to spare thousands of requests, and
 /// short enough that a recovered drive is soon used again.
-pub(crate) const SUSPECT: Backoff = Backoff::from_millis(5000, 60_000);
+pub(crate) const SUSPECT_BACKOFF: Backoff = Backoff::from_millis(5000, 60_000);
 /// Number of consecutive late responses that make a drive suspect. One or two can be chance.
 pub(crate) const LATE_LIMIT: u32 = 3;
 /// Late responses within this interval count once, because many requests observe the same pause of
 /// a drive.
-const LATE_APART: Duration = Duration::from_millis(100);
+const MIN_LATE_INTERVAL: Duration = Duration::from_millis(100);
 /// A read is late after this multiple of the median.
 const LATE_FACTOR: u32 = 8;
 /// Minimum time before a read is late. Cached reads take microseconds, and a brief pause is not a
@@ -60,10 +60,10 @@ pub(crate) enum Access {
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     drives: Mutex<HashMap<(DriveId, Access), DriveHealth>>,
-    reads: Mutex<Recent>,
+    reads: Mutex<RecentLatencies>,
     /// Durations of the prefetches that had to wait for a disk.
-    prefetches: Mutex<Recent>,
-    far_reads: Mutex<HashMap<Region, Recent>>,
+    prefetches: Mutex<RecentLatencies>,
+    far_reads: Mutex<HashMap<Region, RecentLatencies>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -94,7 +94,10 @@ impl Health {
     pub(crate) fn late(&self, drive: DriveId, access: Access) {
         let now = Instant::now();
         self.change(drive, access, |health| {
-            if health.last_late.is_some_and(|last| now - last < LATE_APART) {
+            if health
+                .last_late
+                .is_some_and(|last| now - last < MIN_LATE_INTERVAL)
+            {
                 return;
             }
             health.last_late = Some(now);
@@ -150,7 +153,7 @@ impl Health {
     /// because a new connection needs that long for its first read.
     pub(crate) fn hedge_far_after(&self, region: &Region, round_trip: Duration) -> Duration {
         let reads = self.far_reads.lock().expect(NO_PANIC);
-        let median = reads.get(region).and_then(Recent::median);
+        let median = reads.get(region).and_then(RecentLatencies::median);
         let usual = median.unwrap_or_default().max(round_trip);
         (usual * LATE_FACTOR).clamp(HEDGE_INITIAL, HEDGE_FAR_MAX)
     }
@@ -161,7 +164,7 @@ impl Health {
             late: 0,
             last_late: None,
             suspect_until: None,
-            next: SUSPECT.first,
+            next: SUSPECT_BACKOFF.first,
         };
         change(drives.entry((drive, access)).or_insert(unknown));
     }
@@ -178,20 +181,20 @@ impl DriveHealth {
             return; // One event, seen by many requests.
         }
         self.suspect_until = Some(now + self.next);
-        self.next = SUSPECT.after(self.next);
+        self.next = SUSPECT_BACKOFF.after(self.next);
         self.late = LATE_LIMIT - 1; // When the time is over, one more is enough.
     }
 }
 
 /// The durations of recent reads, and their median, which is recomputed every few reads.
 #[derive(Debug, Default)]
-struct Recent {
+struct RecentLatencies {
     samples: Vec<Duration>,
     at: usize,
     median: Option<Duration>,
 }
 
-impl Recent {
+impl RecentLatencies {
     fn push(&mut self, elapsed: Duration) {
         if self.samples.len() < SAMPLES {
             self.samples.push(elapsed);
@@ -223,7 +226,7 @@ mod tests {
         for round in 0..8_u32 {
             health.failed(drive, Access::Read);
             health.failed(drive, Access::Read);
-            let time = (SUSPECT.first * 2_u32.pow(round)).min(SUSPECT.longest);
+            let time = (SUSPECT_BACKOFF.first * 2_u32.pow(round)).min(SUSPECT_BACKOFF.longest);
             tokio::time::advance(time - Duration::from_millis(1)).await;
             assert!(health.is_suspect(drive, Access::Read), "{round}");
             tokio::time::advance(Duration::from_millis(1)).await;
@@ -235,7 +238,7 @@ mod tests {
         );
         health.succeeded(drive, Access::Read);
         health.failed(drive, Access::Read);
-        tokio::time::advance(SUSPECT.first).await;
+        tokio::time::advance(SUSPECT_BACKOFF.first).await;
         assert!(
             !health.is_suspect(drive, Access::Read),
             "a good answer forgives"
@@ -250,11 +253,11 @@ mod tests {
             health.late(drive, Access::Read);
             health.late(drive, Access::Read);
             assert!(!health.is_suspect(drive, Access::Read));
-            tokio::time::advance(LATE_APART).await;
+            tokio::time::advance(MIN_LATE_INTERVAL).await;
         }
         health.late(drive, Access::Read);
         assert!(health.is_suspect(drive, Access::Read));
-        tokio::time::advance(SUSPECT.first).await;
+        tokio::time::advance(SUSPECT_BACKOFF.first).await;
         health.late(drive, Access::Read);
         assert!(
             health.is_suspect(drive, Access::Read),

@@ -46,4 +46,4 @@ pub use placement::spread::{FragmentMove, Spread};
 pub use put::{Debt, MultiRegionPutError, PutError, PutSpec, QuorumLost, Receipt, Stray};
 pub use rebuild::check::FragmentCheck;
 pub use rebuild::parity::ParityCheck;
-pub use rebuild::{CopyError, RebuildError, Rebuilt};
+pub use rebuild::{CopyError, RebuildError, RebuildOutcome};

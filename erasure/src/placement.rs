@@ -145,13 +145,13 @@ pub(crate) fn place_by(
             }
         }
     }
-    let good: Vec<&Drive> = eligible
+    let preferred: Vec<&Drive> = eligible
         .iter()
         .copied()
         .filter(|drive| !avoid(drive.id))
         .collect();
     let attempts = [
-        (&good, Order::ByZone),
+        (&preferred, Order::ByZone),
         (&eligible, Order::ByZone),
         (&eligible, Order::ByNode),
     ];
@@ -220,7 +220,7 @@ fn meets_write_rule(plan: &Plan, request: &PlacementRequest<'_>) -> bool {
         request.quorum,
         &plan.chosen,
     )
-    .met_by(set)
+    .is_met_by(set)
 }
 
 /// The level over which fragments are balanced first.
@@ -250,18 +250,18 @@ fn plan(
 }
 
 /// Picks up to `wanted` distinct candidates, so that they and the drives that already hold
-/// fragments (`taken`) are spread evenly over zones and nodes.
+/// fragments (`occupied`) are spread evenly over zones and nodes.
 pub(crate) fn pick<'a>(
     candidates: &[&'a Drive],
-    taken: &[&Drive],
+    occupied: &[&Drive],
     wanted: usize,
     order: Order,
     choose: &mut impl FnMut(&[&Drive], &[usize]) -> usize,
 ) -> Vec<&'a Drive> {
-    let mut sites = sites(taken.iter().chain(candidates).copied());
+    let mut sites = sites(occupied.iter().chain(candidates).copied());
     let mut used = vec![0_usize; 2 * sites.len()];
     let mut rest = candidates.to_vec();
-    let mut rest_sites = sites.split_off(taken.len());
+    let mut rest_sites = sites.split_off(occupied.len());
     sites.iter().flatten().for_each(|&domain| used[domain] += 1);
     let mut picked = Vec::with_capacity(wanted);
     while picked.len() < wanted && !rest.is_empty() {

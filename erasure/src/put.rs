@@ -49,7 +49,7 @@ mod writer;
 mod writing;
 
 pub use together::MultiRegionPutError;
-use writing::Writing;
+use writing::BlobWrite;
 
 /// Stripes that a put holds: one being filled, one queued, and one being written. A fragment that
 /// has just moved to a spare drive may hold two more blocks.
@@ -66,15 +66,15 @@ pub(crate) const SLOW_STRIPES_AT_ONCE: usize = 16;
 
 /// Maximum wait for one of the `SLOW_STRIPES_AT_ONCE` permits, all of which a hanging drive could
 /// hold up. The put then continues without one. The socket buffers the body meanwhile.
-pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const SLOW_STRIPE_PERMIT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a fragment may accept no block before it is abandoned, if the write rule can be met
 /// without it. Busy drives pause for a second or two while they flush, and a debt costs a repair.
 /// For a drive that is slow on every block, see `SLOW_FACTOR`.
-pub(crate) const STALL: Duration = Duration::from_secs(5);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The stall timeout for a drive that recently failed or stalled in another put.
-pub(crate) const STALL_SUSPECT: Duration = Duration::from_millis(250);
+pub(crate) const SUSPECT_STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How long a put waits for drives without which it can't succeed.
 pub(crate) const WRITE_DEADLINE: Duration = Duration::from_secs(30);
@@ -240,8 +240,8 @@ impl fmt::Display for QuorumLost {
     }
 }
 
-impl<E> From<BodyErrorOf<E>> for PutError<E> {
-    fn from(BodyErrorOf { error, expected }: BodyErrorOf<E>) -> Self {
+impl<E> From<BodyErrorWithLength<E>> for PutError<E> {
+    fn from(BodyErrorWithLength { error, expected }: BodyErrorWithLength<E>) -> Self {
         match error {
             BodyError::Body(error) => Self::Body(error),
             BodyError::Length { found } => Self::LengthMismatch { expected, found },
@@ -249,7 +249,7 @@ impl<E> From<BodyErrorOf<E>> for PutError<E> {
     }
 }
 
-struct BodyErrorOf<E> {
+struct BodyErrorWithLength<E> {
     error: BodyError<E>,
     expected: u64,
 }
@@ -281,7 +281,7 @@ impl Blobs {
         match self.plan(spec, spec.layout) {
             Ok(plan) => Ok(plan),
             Err(_) => {
-                self.shared.store.look_again().await;
+                self.shared.store.probe_offline_drives().await;
                 self.plan(spec, spec.layout)
             }
         }
@@ -383,8 +383,8 @@ impl Blobs {
         let (layout, expected) = (spec.layout, spec.len);
         let body = pin!(body);
         let mut body = StripeReader::new(body, layout, spec.len);
-        let mut writing = Writing::start(shared, self.store_for_puts(spares), spec, plan, spares);
-        let with_length = |error| BodyErrorOf { error, expected };
+        let mut writing = BlobWrite::start(shared, self.store_for_puts(spares), spec, plan, spares);
+        let with_length = |error| BodyErrorWithLength { error, expected };
         let overlap_bytes = memory_needed(layout, expected) - memory_reserved(layout, expected);
         // The memory of the stripes that are written while the next one is filled.
         let mut overlap: Option<Share> = None;
@@ -407,7 +407,7 @@ impl Blobs {
                 overlap = shared.writes.take_spare(overlap_bytes, self.sharer);
             }
             let _turn = match is_slow && overlap_bytes > 0 {
-                true => timeout(TURN_TIMEOUT, shared.slow_stripes.acquire())
+                true => timeout(SLOW_STRIPE_PERMIT_TIMEOUT, shared.slow_stripes.acquire())
                     .await
                     .ok(),
                 false => None,
@@ -415,7 +415,7 @@ impl Blobs {
             writing
                 .send(shared.coder.encode(layout, data).await)
                 .await?;
-            if overlap_bytes > 0 && (overlap.is_none() || shared.writes.is_waited_for()) {
+            if overlap_bytes > 0 && (overlap.is_none() || shared.writes.has_waiters()) {
                 writing.drain().await?;
                 overlap = None;
             }

@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::blobs::Blobs;
 use crate::budget::Busy;
 use crate::failure::{FragmentFailure, Reasons};
-use crate::get::reading::{Reading, Unavailable, WantedBlock};
-use crate::get::run::{Begun, Run};
+use crate::get::reading::{ReadState, Unavailable, WantedBlock};
+use crate::get::run::{ResponseBegun, Run};
 use crate::location::{BlobLocationExt as _, MalformedPlacement};
 use crate::rebuild::background::{Reads, Runs};
 
@@ -36,17 +36,17 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(60);
 const BUSY_WINDOW: Duration = Duration::from_millis(20);
 /// Maximum pause after a run, so that a run that waited for a slow drive does not cause a pause
 /// many times as long.
-const LONGEST_REST: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(50);
 
 /// The outcome of rebuilding one fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Rebuilt {
+pub enum RebuildOutcome {
     /// The fragment is durable on its drive.
     Written,
     /// The drive already has this fragment with a correct header, because an abandoned write
     /// succeeded after all. A fragment that is known to be corrupt must be deleted before it is
     /// rebuilt.
-    AlreadyThere,
+    AlreadyExists,
     /// The drive could not store the fragment. Try another drive.
     Failed(String),
 }
@@ -111,7 +111,7 @@ impl Blobs {
         &self,
         location: BlobLocation,
         targets: &[(FragmentIndex, DriveId)],
-    ) -> Result<Vec<Rebuilt>, RebuildError> {
+    ) -> Result<Vec<RebuildOutcome>, RebuildError> {
         location.check()?;
         check_targets(&location, targets)?;
         let mut runs = Runs::reserve(self, &location, Reads::AnyFragments).await?;
@@ -120,11 +120,11 @@ impl Blobs {
             .map(|target| usize::from(target.0.0))
             .collect();
         let mut open = self.open_all(&location, targets).await;
-        let reading = Reading::new(Arc::clone(&self.shared), location.clone(), &indices);
+        let reading = ReadState::new(Arc::clone(&self.shared), location.clone(), &indices);
         let reading = Arc::new(reading);
         while open.iter().any(Target::is_open) {
-            let yields = self.rest_factor > 0 && self.readers().began_within(BUSY_WINDOW);
-            let run = match yields {
+            let is_throttled = self.rest_factor > 0 && self.readers().began_within(BUSY_WINDOW);
+            let run = match is_throttled {
                 true => runs.next_short(),
                 false => runs.next_long(),
             };
@@ -136,7 +136,7 @@ impl Blobs {
                     .map(move |&fragment| WantedBlock { fragment, stripe })
             });
             let wanted: Vec<_> = wanted.collect();
-            let mut run = Run::start(Arc::clone(&reading), run, wanted, Begun::No);
+            let mut run = Run::start(Arc::clone(&reading), run, wanted, ResponseBegun::No);
             while let Some(block) = run.next().await {
                 let (wanted, block) = block?;
                 let target = open
@@ -144,8 +144,8 @@ impl Blobs {
                     .find(|target| target.index == wanted.fragment);
                 target.expect("only targets are wanted").write(block).await;
             }
-            if yields && !runs.is_at_end() {
-                sleep((began.elapsed() * self.rest_factor).min(LONGEST_REST)).await;
+            if is_throttled && !runs.is_at_end() {
+                sleep((began.elapsed() * self.rest_factor).min(MAX_PAUSE)).await;
             }
         }
         Ok(self.commit_all(&location, open).await)
@@ -169,7 +169,11 @@ impl Blobs {
         open
     }
 
-    async fn commit_all(&self, location: &BlobLocation, targets: Vec<Target>) -> Vec<Rebuilt> {
+    async fn commit_all(
+        &self,
+        location: &BlobLocation,
+        targets: Vec<Target>,
+    ) -> Vec<RebuildOutcome> {
         let mut outcomes = Vec::with_capacity(targets.len());
         for target in targets {
             outcomes.push(self.commit(location, target).await);
@@ -184,25 +188,25 @@ impl Blobs {
         }
     }
 
-    async fn commit(&self, location: &BlobLocation, target: Target) -> Rebuilt {
+    async fn commit(&self, location: &BlobLocation, target: Target) -> RebuildOutcome {
         let drive = target.drive;
         let state = match target.state {
             State::Open(writer) => match with_timeout(writer.commit()).await {
-                Ok(()) => return Rebuilt::Written,
+                Ok(()) => return RebuildOutcome::Written,
                 Err(error) => State::after(drive, error),
             },
             ended => ended,
         };
         if let State::Failed(reason) = state {
-            return Rebuilt::Failed(reason);
+            return RebuildOutcome::Failed(reason);
         }
         let header = location.header(target.index);
         match with_timeout(self.store().stat(drive, &header.id)).await {
-            Ok(found) if found == header => Rebuilt::AlreadyThere,
-            Ok(_) => Rebuilt::Failed(format!(
+            Ok(found) if found == header => RebuildOutcome::AlreadyExists,
+            Ok(_) => RebuildOutcome::Failed(format!(
                 "drive {drive} already has the fragment with a different header"
             )),
-            Err(error) => Rebuilt::Failed(describe_error(drive, error)),
+            Err(error) => RebuildOutcome::Failed(describe_error(drive, error)),
         }
     }
 }

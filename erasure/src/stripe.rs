@@ -27,7 +27,7 @@ pub(crate) struct StripeReader<S> {
     body: S,
     layout: Layout,
     len: u64,
-    taken: u64,
+    consumed_bytes: u64,
     stripe: u64,
     chunk: Bytes,
 }
@@ -41,7 +41,7 @@ where
             body,
             layout,
             len,
-            taken: 0,
+            consumed_bytes: 0,
             stripe: 0,
             chunk: Bytes::new(),
         }
@@ -65,29 +65,33 @@ where
     pub(crate) async fn finish(&mut self) -> Result<(), BodyError<E>> {
         if self.fill().await? {
             return Err(BodyError::Length {
-                found: self.taken + self.chunk.len() as u64,
+                found: self.consumed_bytes + self.chunk.len() as u64,
             });
         }
         Ok(())
     }
 
     async fn block(&mut self, block_len: usize) -> Result<Bytes, BodyError<E>> {
-        let left = self.len - self.taken;
+        let left = self.len - self.consumed_bytes;
         let wanted = usize::try_from(left).map_or(block_len, |left| left.min(block_len));
         if wanted > 0 && !self.fill().await? {
-            return Err(BodyError::Length { found: self.taken });
+            return Err(BodyError::Length {
+                found: self.consumed_bytes,
+            });
         }
         if wanted == block_len && self.chunk.len() == block_len && Buffer::is_aligned(&self.chunk) {
-            self.taken += block_len as u64;
+            self.consumed_bytes += block_len as u64;
             return Ok(std::mem::take(&mut self.chunk));
         }
         let (mut block, mut filled) = (Buffer::new(block_len), 0);
         while filled < wanted {
             if !self.fill().await? {
-                return Err(BodyError::Length { found: self.taken });
+                return Err(BodyError::Length {
+                    found: self.consumed_bytes,
+                });
             }
             let part = self.chunk.split_to(self.chunk.len().min(wanted - filled));
-            self.taken += part.len() as u64;
+            self.consumed_bytes += part.len() as u64;
             block[filled..][..part.len()].copy_from_slice(&part);
             filled += part.len();
         }

@@ -50,7 +50,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use percent_encoding::percent_decode;
 use tracing::Span;
 
-use self::cached::CopyBudget;
+use self::cached::BodyBufferBudget;
 use self::fair_queue::FairQueue;
 use self::read_modes::ReadPlan;
 use self::streamed::Arrivals;
@@ -94,7 +94,7 @@ pub struct PipelineParts {
 pub struct Pipeline {
     service: Arc<dyn S3Service>,
     local_store: Option<Arc<dyn LocalStore>>,
-    copy_budget: CopyBudget,
+    copy_budget: BodyBufferBudget,
     documents: Budget,
     fair_queue: Arc<FairQueue>,
     arrivals: Arc<Arrivals>,
@@ -123,7 +123,7 @@ impl Pipeline {
         Self {
             service: parts.service,
             local_store: None,
-            copy_budget: CopyBudget::default(),
+            copy_budget: BodyBufferBudget::default(),
             documents: Budget::with_limit_per_sharer(1 << 40, 1 << 40),
             fair_queue: Arc::default(),
             arrivals: Arc::default(),

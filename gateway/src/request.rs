@@ -100,7 +100,7 @@ impl Request {
     }
 
     /// Whether the request is signed with a limited key from `holdfast admin key create`.
-    pub(crate) fn is_released_limited_key(&self) -> bool {
+    pub(crate) fn is_legacy_limited_key(&self) -> bool {
         self.identity()
             .and_then(Identity::legacy_key_policy)
             .is_some()

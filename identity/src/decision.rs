@@ -73,9 +73,9 @@ pub(crate) enum Reason<'a> {
     OutsideKeyLimit(NearMiss<'a>),
     /// The request is outside the limit of a legacy key, which is one that `holdfast admin key
     /// create` made (`KeyLimit::Released`).
-    OutsideReleasedLimit(&'a KeyPolicy),
+    OutsideLegacyLimit(&'a KeyPolicy),
     /// No legacy key may perform this action.
-    NotForReleasedKeys,
+    NotForLegacyKeys,
     ForeignObject(&'a Account),
     /// The named setting of the public access block overrides an Allow or a grant.
     Blocked(&'static str),
@@ -193,11 +193,11 @@ impl Decision<'_> {
         let (action, resource) = (self.action, self.resource);
         match (self.identity, self.reason) {
             (None, _) => "Access Denied".to_owned(),
-            (_, Reason::OutsideReleasedLimit(policy)) => format!(
+            (_, Reason::OutsideLegacyLimit(policy)) => format!(
                 "This access key is not allowed to perform {action} on {resource}. What it may \
                  use: {policy}."
             ),
-            (_, Reason::NotForReleasedKeys) => format!(
+            (_, Reason::NotForLegacyKeys) => format!(
                 "This access key is not allowed to perform {action} on {resource}: it is a \
                  limited key. Use a root key, or the key of a user who has this right."
             ),
@@ -263,7 +263,7 @@ impl fmt::Display for Reason<'_> {
                     group => write!(f, "the group {group:?}"),
                 };
             }
-            Self::OutsideReleasedLimit(policy) => {
+            Self::OutsideLegacyLimit(policy) => {
                 return write!(f, "it is outside the key's limit ({policy})");
             }
             Self::ForeignObject(owner) => {
@@ -310,7 +310,7 @@ impl fmt::Display for Reason<'_> {
                 "the key's limit does not allow it; use another key",
                 near_miss,
             ),
-            Self::NotForReleasedKeys => (
+            Self::NotForLegacyKeys => (
                 "a limited key from `holdfast admin key create` can't have this right; use a root \
                  key or a user's key",
                 None,

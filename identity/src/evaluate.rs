@@ -189,13 +189,13 @@ impl<'a> Evaluation<'a> {
         };
         if let Some(limit) = identity.legacy_key_policy() {
             if !limit.allows(action, resource) {
-                return Some(Reason::OutsideReleasedLimit(limit));
+                return Some(Reason::OutsideLegacyLimit(limit));
             }
             let removes_policy =
                 self.is_action(&["s3:DeleteBucketPolicy"]) && self.bucket_policy().is_some();
             let is_newer = removes_policy || self.is_action(&DENIED_TO_LEGACY_KEYS);
             if is_newer || !belongs_to_service(action, "s3") {
-                return Some(Reason::NotForReleasedKeys);
+                return Some(Reason::NotForLegacyKeys);
             }
         }
         let account = identity.account.id;

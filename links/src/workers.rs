@@ -17,7 +17,7 @@ use holdfast_metadata::model::BucketId;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::{Backoff, TaskSet};
 use holdfast_types::Region;
-use holdfast_workers::{Advance, Progress, WorkError, Worker};
+use holdfast_workers::{Progress, ProgressCounts, WorkError, Worker};
 use uuid::Uuid;
 
 use crate::Engine;
@@ -161,7 +161,7 @@ impl Worker for ImportWorker {
         Ok(Progress::Idle)
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         self.running.is_empty().then_some(Queue::Imports)
     }
 
@@ -183,11 +183,11 @@ impl Worker for ImportWorker {
         format!("working on {}", count(self.running.len(), "bucket"))
     }
 
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         let jobs = self.running.iter().map(|it| &it.job);
         let total = jobs.clone().map(|it| it.total_bytes).sum();
         let done = jobs.map(|it| it.pass.tally.bytes.min(it.total_bytes)).sum();
-        (total > 0).then_some(Advance {
+        (total > 0).then_some(ProgressCounts {
             done,
             total,
             unit: "bytes",
@@ -245,7 +245,7 @@ impl Worker for LinkWorker {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         self.jobs.collect(report_failure);
-        let has_changes = self.routes > 0 && self.metadata.feed_routes().await?;
+        let has_changes = self.routes > 0 && self.metadata.enqueue_route_changes().await?;
         let routes = self.metadata.routes(None).await?;
         self.routes = routes.len();
         let links = if routes.is_empty() {
@@ -291,7 +291,7 @@ impl Worker for LinkWorker {
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         (self.routes == 0).then_some(Queue::Links)
     }
 

@@ -27,7 +27,7 @@ use crate::model::{
 pub const GARBAGE_GRACE: Duration = Duration::from_secs(3600);
 
 /// How long the result of a completed upload is kept.
-pub const COMPLETED_UPLOAD_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const COMPLETED_UPLOAD_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// How long an open upload is kept after its last part, unless a lifecycle rule applies.
 pub const UPLOAD_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -35,7 +35,7 @@ pub const UPLOAD_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long the rows that show whether an operation committed are kept: those of `outcomes`, and
 /// those of blobs that were deleted or barred from being published. This is far longer than any
 /// COMMIT can be in flight.
-pub const OUTCOME_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const OUTCOME_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Creates a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,8 +93,10 @@ impl NewBlob {
         let all = std::iter::once((&self.placement, &self.debts, &self.strays)).chain(copies);
         all.flat_map(|(placement, debts, strays)| {
             let placed = placement.drives.iter().copied();
-            let owed = debts.iter().map(|debt| debt.1);
-            placed.chain(owed).chain(strays.iter().map(|it| Some(it.1)))
+            let debt_drives = debts.iter().map(|debt| debt.1);
+            placed
+                .chain(debt_drives)
+                .chain(strays.iter().map(|it| Some(it.1)))
         })
     }
 
@@ -159,7 +161,7 @@ pub struct PutObject {
     /// The object's length if it uses only a prefix of the blob, from 1 to the blob's length.
     /// `None` means the whole blob. Form uploads need this, because their file's length is known
     /// only at its end.
-    pub taken_len: Option<u64>,
+    pub prefix_len: Option<u64>,
     /// The ETag, without quotes.
     pub etag: String,
     /// The object's attributes, such as its headers and tags.
@@ -229,7 +231,7 @@ pub enum ExpectedObject {
 }
 
 /// A client's idempotency token, as two digests that are recorded like outcomes, for
-/// [`OUTCOME_KEPT`].
+/// [`OUTCOME_RETENTION`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientToken {
     /// The digest of the token.
@@ -447,7 +449,7 @@ pub enum CondemnOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resolved {
     /// The operation committed.
-    Happened,
+    Committed,
     /// The operation did not commit, and never will.
     Never,
 }

@@ -63,7 +63,7 @@ pub enum MetadataError {
     /// Client error: the condition holds, but the key was written or deleted since the upload
     /// began.
     #[error("the key was changed while the upload was open")]
-    ChangedMeanwhile,
+    ChangedDuringUpload,
     /// Client error: object lock protects the version, or the retention cannot be weakened.
     #[error("the version is protected by object lock")]
     Locked,
@@ -157,7 +157,7 @@ pub enum MetadataError {
     /// Respond with 503, retry later: the database's disk is full. Nothing was changed, and reads
     /// still work.
     #[error("out of space: {0}")]
-    NoRoom(String),
+    NoSpace(String),
     /// Respond with 500 and investigate: the database rejected a statement.
     #[error("metadata operation failed: {0}")]
     Database(Arc<sqlx::Error>),
@@ -243,7 +243,7 @@ pub enum OpenError {
     #[error(
         "no space left for the metadata: {0}. Nothing is damaged: free some space and start again"
     )]
-    NoRoom(String),
+    NoSpace(String),
     /// A folder or file cannot be created.
     #[error("can't open the metadata at {path}: {source}")]
     Io {
@@ -255,13 +255,13 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Returns `NoRoom` if the disk of the database at `path` is full, and otherwise `error`. A
+    /// Returns `NoSpace` if the disk of the database at `path` is full, and otherwise `error`. A
     /// full disk can cause any kind of error.
-    pub(crate) async fn or_no_room(error: Self, path: &Path) -> Self {
+    pub(crate) async fn or_no_space(error: Self, path: &Path) -> Self {
         if !matches!(error, Self::Database(_) | Self::Io { .. }) {
             return error;
         }
-        free_space::lack(path).await.map_or(error, Self::NoRoom)
+        free_space::lack(path).await.map_or(error, Self::NoSpace)
     }
 }
 
@@ -298,7 +298,7 @@ impl MetadataError {
             | Self::Refused(_)
             | Self::BucketNotEmpty => ErrorKind::Conflict,
             Self::PreconditionFailed { .. }
-            | Self::ChangedMeanwhile
+            | Self::ChangedDuringUpload
             | Self::GroupFull
             | Self::TokenReused
             | Self::GroupWrite { .. }
@@ -309,7 +309,7 @@ impl MetadataError {
             | Self::HasObjectLock
             | Self::History(H::Invalid(_) | H::CursorTooOld) => ErrorKind::Refused,
             Self::Unavailable(_)
-            | Self::NoRoom(_)
+            | Self::NoSpace(_)
             | Self::Abandoned
             | Self::KeyBusy
             | Self::Overtaken
@@ -360,7 +360,7 @@ impl From<sqlx::Error> for MetadataError {
             | sqlx::Error::PoolTimedOut
             | sqlx::Error::PoolClosed
             | sqlx::Error::WorkerCrashed => Self::Unavailable(error.to_string()),
-            _ if free_space::is_lacking(&error) => Self::NoRoom(error.to_string()),
+            _ if free_space::is_disk_full(&error) => Self::NoSpace(error.to_string()),
             sqlx::Error::Database(database) => {
                 let code = database.code().unwrap_or_default();
                 let sqlite = code.parse::<i64>().map(|code| code & 0xff);

@@ -151,9 +151,9 @@ pub struct DeadLetterRetry {
 
 /// A selection of a webhook's dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Letters {
+pub enum LetterSelection {
     /// The letters at these positions.
-    These(Vec<ChangeCursor>),
+    AtPositions(Vec<ChangeCursor>),
     /// All letters after this position.
     After(ChangeCursor),
 }
@@ -214,7 +214,7 @@ pub struct LogBounds {
 
 /// The result of one step of trimming the change log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Trimmed {
+pub struct TrimOutcome {
     /// Number of removed rows that every consumer had passed.
     pub passed: u64,
     /// Number of rows that were removed although a consumer had not passed them.

@@ -118,7 +118,7 @@ pub(crate) struct Inner {
     pub(crate) floors: parking_lot::Mutex<FloorTracker>,
     /// Held while the background task runs that reads the rest of a snapshot listing's page, so
     /// that only one runs at a time.
-    pub(crate) storing_ranges: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) range_store_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl std::fmt::Debug for Metadata {
@@ -155,10 +155,10 @@ impl Metadata {
         clock: Arc<dyn Clock>,
         hook: Option<Arc<dyn StatementHook>>,
     ) -> BoxFuture<'_, Result<Self, OpenError>> {
-        Box::pin(Self::open_now(config, region, clock, hook))
+        Box::pin(Self::open_unboxed(config, region, clock, hook))
     }
 
-    async fn open_now(
+    async fn open_unboxed(
         config: &MetadataConfig,
         region: Region,
         clock: Arc<dyn Clock>,
@@ -166,7 +166,7 @@ impl Metadata {
     ) -> Result<Self, OpenError> {
         let engine_context = engine_context(config, region, clock, hook);
         let engine = Engine::open(config, &engine_context.region, engine_context.clone()).await?;
-        let metadata = Self::over(engine, engine_context, config);
+        let metadata = Self::from_engine(engine, engine_context, config);
         metadata.resume_clock().await?;
         // This saves the first requests a query. If it fails, they load the numbers themselves.
         if let Err(error) = metadata.reload_drive_numbers().await {
@@ -190,10 +190,14 @@ impl Metadata {
     ) -> Result<Self, OpenError> {
         let engine_context = engine_context(config, region, clock, None);
         let engine = PostgresEngine::open_without_leader(config, engine_context.clone(), saved)?;
-        Ok(Self::over(Engine::Postgres(engine), engine_context, config))
+        Ok(Self::from_engine(
+            Engine::Postgres(engine),
+            engine_context,
+            config,
+        ))
     }
 
-    fn over(engine: Engine, engine_context: EngineContext, config: &MetadataConfig) -> Self {
+    fn from_engine(engine: Engine, engine_context: EngineContext, config: &MetadataConfig) -> Self {
         // Opening may have switched the clock to the database's time, so trust its current value.
         engine_context.guard.reset_anchor();
         Self {
@@ -210,7 +214,7 @@ impl Metadata {
                 replication_hint: ReplicationHint::default(),
                 floors: parking_lot::Mutex::default(),
                 hold: parking_lot::RwLock::default(),
-                storing_ranges: Arc::default(),
+                range_store_lock: Arc::default(),
             }),
             fence: None,
             pin: AuthorizedTarget::default(),
@@ -309,7 +313,7 @@ impl Metadata {
         let engine = &self.inner.engine;
         let outcome = engine.run((job, receiver), &self.requester).await;
         if shapes_new_bytes && may_have_committed(&outcome) {
-            self.outlast_cached_contexts().await;
+            self.wait_for_cached_contexts().await;
         }
         outcome
     }

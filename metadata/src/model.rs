@@ -93,7 +93,7 @@ pub struct Bucket {
     /// fork (a writable clone).
     pub mode: crate::buckets::mode::BucketMode,
     /// The remaining quota of its account. Set only inside the commands that write to the bucket.
-    pub account_room: RemainingQuota,
+    pub account_remaining: RemainingQuota,
 }
 
 impl Bucket {

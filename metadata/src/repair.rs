@@ -42,7 +42,7 @@ pub struct FragmentDebt {
     /// The fragment's index.
     pub index: FragmentIndex,
     /// The intended drive. If the placement names no drive, the fragment may still be on this one.
-    pub meant: Option<DriveId>,
+    pub intended_drive_id: Option<DriveId>,
     /// Why the fragment needs repair.
     pub kind: DebtKind,
     /// When the debt was recorded.
@@ -67,7 +67,7 @@ pub struct ReserveTargets {
 pub enum Reservation {
     /// Whether each target was reserved. A drive is rejected if it has another fragment of the
     /// placement, or an old fragment that is about to be deleted.
-    Made(Vec<bool>),
+    Applied(Vec<bool>),
     /// The blob or the placement was deleted, together with its debts.
     Gone,
 }
@@ -82,12 +82,12 @@ pub struct SettleDebts {
     /// The generation of the placement.
     pub generation: Generation,
     /// The fragments.
-    pub settled: Vec<Settled>,
+    pub settled: Vec<RepairedFragment>,
 }
 
 /// One fragment of a [`SettleDebts`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Settled {
+pub struct RepairedFragment {
     /// The fragment's index.
     pub index: FragmentIndex,
     /// The drive that the placement named when the repair began.
@@ -101,7 +101,7 @@ pub struct Settled {
 pub enum Settlement {
     /// Whether each fragment was settled. A fragment is rejected if the placement has changed or
     /// the reservation is gone.
-    Made(Vec<bool>),
+    Applied(Vec<bool>),
     /// The blob or the placement was deleted, together with its debts.
     Gone,
 }

@@ -105,23 +105,24 @@ enum ReplaceCommand {
 
 /// Runs one command. Returns the message for the user: what was done, and the next step.
 pub(super) fn run(args: &CertsArgs, as_json: bool) -> anyhow::Result<String> {
-    let named = args.folder.clone().unwrap_or_else(|| DEFAULT_FOLDER.into());
-    let is_planned = args.folder.is_none() && !named.exists() && Path::new(PLANNED_FOLDER).exists();
-    let existing = if is_planned {
-        Path::new(PLANNED_FOLDER)
+    let given_folder = args.folder.clone().unwrap_or_else(|| DEFAULT_FOLDER.into());
+    let uses_init_folder =
+        args.folder.is_none() && !given_folder.exists() && Path::new(CLUSTER_INIT_FOLDER).exists();
+    let existing = if uses_init_folder {
+        Path::new(CLUSTER_INIT_FOLDER)
     } else {
-        named.as_path()
+        given_folder.as_path()
     };
     let open = || CertsFolder::open(existing.to_owned());
     let with_delivery = |text: String| Ok(text + &delivery_advice(existing, &open()?)?);
     match &args.command {
         CertsCommand::Init(to) => {
-            let to = to.to.as_ref().unwrap_or(&named);
+            let to = to.to.as_ref().unwrap_or(&given_folder);
             let done = CertsFolder::new(to.clone()).create_authority()?;
             Ok(creation_message(done, "a certificate authority", to))
         }
         CertsCommand::Secret(to) => {
-            let to = to.to.as_ref().unwrap_or(&named);
+            let to = to.to.as_ref().unwrap_or(&given_folder);
             let done = CertsFolder::new(to.clone()).create_secret()?;
             Ok(creation_message(done, "a secret", to))
         }
@@ -364,4 +365,4 @@ fn now() -> i64 {
 
 const DEFAULT_FOLDER: &str = "holdfast-certs";
 /// The default location of the folder that `holdfast cluster init` creates.
-const PLANNED_FOLDER: &str = "holdfast-cluster/certs";
+const CLUSTER_INIT_FOLDER: &str = "holdfast-cluster/certs";

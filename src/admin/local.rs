@@ -41,7 +41,7 @@ struct Service {
     environment_file: PathBuf,
     variables: Variables,
     /// Whether this is the package's default configuration, used because the user named none.
-    is_implied: bool,
+    is_packaged_default: bool,
     /// Why one of the two files could not be used.
     problems: Vec<String>,
 }
@@ -52,7 +52,12 @@ impl<'a> Local<'a> {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
         let variables = std::env::vars_os().filter_map(text).collect();
-        Self::from_sources(args, variables, PACKAGED.as_ref(), DEFAULT_DATA.into())
+        Self::from_sources(
+            args,
+            variables,
+            PACKAGED_CONFIG.as_ref(),
+            DEFAULT_DATA.into(),
+        )
     }
 
     fn from_sources(
@@ -116,8 +121,11 @@ impl<'a> Local<'a> {
         let (mut address, mut certificate) = self.listener_of(self.service.as_ref());
         // A key in the environment may belong to a second server that runs alongside the packaged
         // one. So prefer the default address if something listens there.
-        let is_implied = self.service.as_ref().is_some_and(|it| it.is_implied);
-        if is_implied && self.variables.contains_key(ACCESS_KEY) {
+        let is_packaged_default = self
+            .service
+            .as_ref()
+            .is_some_and(|it| it.is_packaged_default);
+        if is_packaged_default && self.variables.contains_key(ACCESS_KEY) {
             let other = self.listener_of(None);
             if other.0 != address && is_open(other.0) {
                 (address, certificate) = other;
@@ -175,8 +183,12 @@ impl<'a> Local<'a> {
             }
         }
         // The AWS variables come late, because they often hold the key of another service.
-        if let Some(key) = pair(&self.variables, AWS)? {
-            let source = format!("{} ({})", AWS.join(" and "), problems.join("; "));
+        if let Some(key) = pair(&self.variables, AWS_KEY_VARIABLES)? {
+            let source = format!(
+                "{} ({})",
+                AWS_KEY_VARIABLES.join(" and "),
+                problems.join("; ")
+            );
             let token = self.variables.get("AWS_SESSION_TOKEN").cloned();
             return Ok(Credentials { key, token, source });
         }
@@ -201,7 +213,7 @@ impl<'a> Local<'a> {
 }
 
 impl Service {
-    fn read(file: &Path, is_implied: bool) -> Self {
+    fn read(file: &Path, is_packaged_default: bool) -> Self {
         let mut problems = Vec::new();
         let config = Config::read(file).map(|(config, _)| config);
         let config = config.unwrap_or_else(|error| {
@@ -219,7 +231,7 @@ impl Service {
             config,
             environment_file,
             variables: assignments(&text),
-            is_implied,
+            is_packaged_default,
             problems,
         }
     }
@@ -267,8 +279,8 @@ fn unreadable(file: &Path, error: &std::io::Error) -> String {
     }
 }
 
-const PACKAGED: &str = "/etc/holdfast/holdfast.toml";
-const AWS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+const PACKAGED_CONFIG: &str = "/etc/holdfast/holdfast.toml";
+const AWS_KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

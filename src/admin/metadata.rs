@@ -19,13 +19,13 @@ use holdfast_admin_cli::text::progress::Progress;
 use holdfast_admin_cli::text::show::headed;
 use holdfast_admin_cli::{Admin, out};
 use holdfast_metadata::PostgresUrl;
-use holdfast_metadata::recovery::backup::{Restore, RestoreInto, restore};
+use holdfast_metadata::recovery::backup::{Restore, RestoreTarget, restore};
 use holdfast_metadata::recovery::image::{ImageInfo, ImageReader};
 use holdfast_metadata::recovery::row_journal::rfc3339;
 use holdfast_storage_node::FileStoreFolder;
 use holdfast_types::{Clock as _, SystemClock};
 
-pub(super) use self::access::newest_beside;
+pub(super) use self::access::newest_state_path;
 use self::take_over::TakeOverArgs;
 use super::recover::command as recover;
 use super::recover::command::RecoverArgs;
@@ -174,10 +174,10 @@ async fn restore_into(
         return Ok(());
     }
     let into = match (args.into, &data) {
-        (Some(url), _) => RestoreInto::Postgres(url.secret().to_owned()),
+        (Some(url), _) => RestoreTarget::Postgres(url.secret().to_owned()),
         (None, Some(data)) => {
             data.create_database_folder()?;
-            RestoreInto::Sqlite(data.database())
+            RestoreTarget::Sqlite(data.database())
         }
         (None, None) => bail!("there is no data folder to restore into"),
     };

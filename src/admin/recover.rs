@@ -32,7 +32,7 @@ use holdfast_types::{
 use self::nodes::Nodes;
 use super::master_keys::stored_keys;
 use crate::minio_server::variables::{Variables, master_key_of};
-use crate::roles::gateway::unobserved_blobs;
+use crate::roles::gateway::blobs_without_reporting;
 use crate::start::{DataFolder, inspect, read_only_file_stores};
 
 /// The drives of a store whose metadata is lost.
@@ -69,7 +69,7 @@ impl Drives {
     pub(super) async fn manifests(&self) -> anyhow::Result<Manifests> {
         let file_stores = match self {
             Self::Local(data) => read_only_file_stores(data, FileStoreFolder::Backups).await?,
-            Self::OnNodes(nodes) => nodes.store.slips(),
+            Self::OnNodes(nodes) => nodes.store.manifest_stores(),
         };
         Ok(tokio::task::spawn_blocking(move || Manifests::read(&file_stores)).await?)
     }
@@ -131,7 +131,7 @@ pub(super) async fn backup_from_drives(
     };
     let store = drives.fragments().await?;
     let source = BlobReader {
-        blobs: unobserved_blobs(Arc::clone(&store)),
+        blobs: blobs_without_reporting(Arc::clone(&store)),
         store,
         keys,
     };

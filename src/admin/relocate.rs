@@ -86,7 +86,7 @@ pub(super) async fn run(args: MoveArgs, data: &Path, as_json: bool) -> anyhow::R
                         .extend(aside.map(|it| it.display().to_string()));
                 }
                 Step::SetAside(name) => result.set_aside.push(name),
-                Step::Switched | Step::JournalEnded(_) | Step::JournalBegun => {}
+                Step::Switched | Step::JournalEnded(_) | Step::JournalStarted => {}
             }
             Ok(())
         };
@@ -103,7 +103,7 @@ pub(super) async fn run(args: MoveArgs, data: &Path, as_json: bool) -> anyhow::R
         };
         match is_into_postgres {
             true => relocation.to_postgres(node).await,
-            false => relocation.to_data().await.map(|()| None),
+            false => relocation.to_data_folder().await.map(|()| None),
         }
     };
     progress.stop();
@@ -172,7 +172,7 @@ fn step_message(step: &Step) -> String {
             "these drives still have an old metadata journal, which must not be restored: {}\n",
             failures.join("; ")
         ),
-        Step::JournalBegun => "the metadata journal is on the drives again\n".to_owned(),
+        Step::JournalStarted => "the metadata journal is on the drives again\n".to_owned(),
         Step::SetAside(name) => {
             format!("the old database remains as {name}: remove it once the store works\n")
         }

@@ -289,7 +289,7 @@ impl Connection {
         }
         // Drop the connection, because the server may have responded before reading the entire
         // body.
-        Err(refusal(response).await)
+        Err(read_error_response(response).await)
     }
 
     /// Takes the open connection, or opens a new one. Only a successful exchange puts it back.
@@ -339,7 +339,7 @@ pub(crate) fn no_response(error: &hyper::Error) -> Failure {
     Failure::NoResponse(format!("{error}{}", cause.unwrap_or_default()))
 }
 
-async fn refusal(response: Response<Incoming>) -> Failure {
+async fn read_error_response(response: Response<Incoming>) -> Failure {
     let status = response.status();
     let body = tokio::time::timeout(REFUSAL_DEADLINE, small_body(response)).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();

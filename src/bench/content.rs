@@ -45,7 +45,7 @@ impl Pattern {
         Content {
             pattern: self.0.clone(),
             header: Arc::new(header),
-            begins_at: u64::from_le_bytes(fingerprint) % PATTERN_LEN as u64,
+            pattern_offset: u64::from_le_bytes(fingerprint) % PATTERN_LEN as u64,
             len,
         }
     }
@@ -57,7 +57,7 @@ pub(crate) struct Content {
     pattern: Bytes,
     header: Arc<[u8; HEADER_LEN]>,
     /// The offset in the pattern that corresponds to byte 0 of the object.
-    begins_at: u64,
+    pattern_offset: u64,
     len: u64,
 }
 
@@ -68,7 +68,7 @@ impl Content {
         ContentBody {
             content: self.clone(),
             rest: range,
-            framed: VecDeque::new(),
+            chunked_frames: VecDeque::new(),
         }
     }
 
@@ -92,7 +92,7 @@ impl Content {
             let from = rest.start as usize;
             Bytes::copy_from_slice(&self.header[from..HEADER_LEN.min(from.saturating_add(wanted))])
         } else {
-            let from = ((self.begins_at + rest.start) % PATTERN_LEN as u64) as usize;
+            let from = ((self.pattern_offset + rest.start) % PATTERN_LEN as u64) as usize;
             let len = wanted.min(PIECE_LEN).min(PATTERN_LEN - from);
             self.pattern.slice(from..from + len)
         };
@@ -159,7 +159,7 @@ pub(crate) struct ContentBody {
     content: Content,
     rest: Range<u64>,
     /// All frames of a chunked body. If there are any, `rest` is empty.
-    framed: VecDeque<Bytes>,
+    chunked_frames: VecDeque<Bytes>,
 }
 
 impl ContentBody {
@@ -170,16 +170,16 @@ impl ContentBody {
         while !self.rest.is_empty() {
             let mut chunk = self.rest.start..self.rest.end.min(self.rest.start + CHUNK_LEN);
             self.rest.start = chunk.end;
-            self.framed
+            self.chunked_frames
                 .push_back(format!("{:x}\r\n", chunk.end - chunk.start).into());
             while let Some(piece) = self.content.take(&mut chunk) {
                 crc.update(&piece);
-                self.framed.push_back(piece);
+                self.chunked_frames.push_back(piece);
             }
-            self.framed.push_back("\r\n".into());
+            self.chunked_frames.push_back("\r\n".into());
         }
         let crc = STANDARD.encode((crc.finalize() as u32).to_be_bytes());
-        self.framed
+        self.chunked_frames
             .push_back(format!("0\r\nx-amz-checksum-crc32:{crc}\r\n\r\n").into());
         len
     }
@@ -197,18 +197,18 @@ impl Body for ContentBody {
         Poll::Ready(
             this.content
                 .take(&mut this.rest)
-                .or_else(|| this.framed.pop_front())
+                .or_else(|| this.chunked_frames.pop_front())
                 .map(|piece| Ok(Frame::data(piece))),
         )
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.framed.is_empty()
+        self.rest.is_empty() && self.chunked_frames.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let framed: usize = self.framed.iter().map(Bytes::len).sum();
-        SizeHint::with_exact(self.rest.end - self.rest.start + framed as u64)
+        let chunked_frames: usize = self.chunked_frames.iter().map(Bytes::len).sum();
+        SizeHint::with_exact(self.rest.end - self.rest.start + chunked_frames as u64)
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) struct StopCondition {
 /// Live counters of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    begun: AtomicU64,
+    started: AtomicU64,
     pub(crate) done: AtomicU64,
     pub(crate) bytes: AtomicU64,
     pub(crate) failed: AtomicU64,
@@ -60,7 +60,7 @@ pub(crate) struct Outcome {
     /// The time from the first request to the last response.
     pub(crate) elapsed: Duration,
     /// How many object numbers may have been used.
-    pub(crate) used: u64,
+    pub(crate) used_numbers: u64,
 }
 
 impl Load {
@@ -90,13 +90,13 @@ impl Load {
         }
         let elapsed = began.elapsed();
         progress.stop();
-        let begun = load.counters.begun.load(Ordering::Relaxed);
-        let begun = load.until.count.map_or(begun, |count| begun.min(count));
-        let used = load.chooser.used(begun, &load.objects);
+        let started = load.counters.started.load(Ordering::Relaxed);
+        let started = load.until.count.map_or(started, |count| started.min(count));
+        let used_numbers = load.chooser.used_numbers(started, &load.objects);
         Ok(Outcome {
             stats,
             elapsed,
-            used,
+            used_numbers,
         })
     }
 
@@ -170,7 +170,7 @@ impl Load {
         if is_over || counters.stopped.load(Ordering::Relaxed) {
             return None;
         }
-        let number = counters.begun.fetch_add(1, Ordering::Relaxed);
+        let number = counters.started.fetch_add(1, Ordering::Relaxed);
         self.until
             .count
             .is_none_or(|count| number < count)

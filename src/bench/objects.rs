@@ -133,7 +133,7 @@ impl Chooser {
 
     /// Returns how many object numbers may have been used by a run that started `operations`
     /// operations.
-    pub(crate) fn used(&self, operations: u64, objects: &Objects) -> u64 {
+    pub(crate) fn used_numbers(&self, operations: u64, objects: &Objects) -> u64 {
         match self {
             Self::One(Workload::Put | Workload::Multipart) => operations,
             Self::One(_) => objects.count,
@@ -200,9 +200,9 @@ mod tests {
             starts.insert(from);
         }
         assert!(starts.len() > 300, "ranges begin anywhere");
-        assert_eq!(get.used(1000, &objects), 3);
+        assert_eq!(get.used_numbers(1000, &objects), 3);
         let put = Chooser::new(Workload::Put, Mix::default(), 3);
-        assert_eq!(put.used(1000, &objects), 1000);
+        assert_eq!(put.used_numbers(1000, &objects), 1000);
     }
 
     #[test]
@@ -246,7 +246,11 @@ mod tests {
             }
         }
         assert!(kinds.iter().all(|&count| count > 500), "{kinds:?}");
-        let used = chooser.used(0, &objects);
-        assert_eq!(used, 8 + u64::from(kinds[2]), "every put made a new object");
+        let used_numbers = chooser.used_numbers(0, &objects);
+        assert_eq!(
+            used_numbers,
+            8 + u64::from(kinds[2]),
+            "every put made a new object"
+        );
     }
 }

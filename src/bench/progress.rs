@@ -12,7 +12,7 @@ pub(super) fn show(name: &'static str, load: Arc<Load>, began: Instant, json: bo
     let mut before = Sample::default();
     Progress::poll(json, move || {
         let now = Sample {
-            after: began.elapsed(),
+            run_time: began.elapsed(),
             done: load.counters.done.load(Ordering::Relaxed),
             bytes: load.counters.bytes.load(Ordering::Relaxed),
             failed: load.counters.failed.load(Ordering::Relaxed),
@@ -29,14 +29,14 @@ pub(super) fn show(name: &'static str, load: Arc<Load>, began: Instant, json: bo
 /// The counters at one moment.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {
-    after: Duration,
+    run_time: Duration,
     done: u64,
     bytes: u64,
     failed: u64,
 }
 
 fn rates(before: Sample, now: Sample) -> String {
-    let seconds = (now.after - before.after).as_secs_f64().max(1e-9);
+    let seconds = (now.run_time - before.run_time).as_secs_f64().max(1e-9);
     let rate = (now.done - before.done) as f64 / seconds;
     let mb_rate = (now.bytes - before.bytes) as f64 / seconds / 1e6;
     let mut line = format!("{} done, {rate:.0} op/s", now.done);
@@ -56,7 +56,7 @@ fn share_done(now: Sample, until: StopCondition) -> Option<f64> {
         .map(|count| (now.done + now.failed) as f64 / count.max(1) as f64);
     let by_time = until
         .duration
-        .map(|duration| now.after.as_secs_f64() / duration.as_secs_f64());
+        .map(|duration| now.run_time.as_secs_f64() / duration.as_secs_f64());
     let share = match (by_count, by_time) {
         (Some(count), Some(time)) => count.max(time),
         (share, None) | (None, share) => share?,
@@ -73,7 +73,7 @@ mod tests {
 
     fn seen(secs: u64, done: u64, bytes: u64, failed: u64) -> Sample {
         Sample {
-            after: Duration::from_secs(secs),
+            run_time: Duration::from_secs(secs),
             done,
             bytes,
             failed,

@@ -279,7 +279,7 @@ mod tests {
         let outcome = Outcome {
             stats,
             elapsed: Duration::from_secs(2),
-            used: 4,
+            used_numbers: 4,
         };
         Report::new(run, &outcome, 0.5, Some(usage))
     }

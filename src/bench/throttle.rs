@@ -53,7 +53,7 @@ impl Direction {
         Poll::Ready(step.clamp(1, MAX_STEP_BYTES) as usize)
     }
 
-    fn moved(&mut self, bytes: usize) {
+    fn record_transfer(&mut self, bytes: usize) {
         let now = Instant::now();
         let next = now + self.tokens.reserve(bytes as u64, now);
         self.next.as_mut().reset(next);
@@ -71,7 +71,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Throttled<S> {
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut part))?;
         let read = part.filled().len();
         buf.advance(read);
-        self.reads.moved(read);
+        self.reads.record_transfer(read);
         Poll::Ready(Ok(()))
     }
 }
@@ -84,7 +84,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Throttled<S> {
     ) -> Poll<io::Result<usize>> {
         let len = ready!(self.writes.poll_step(cx)).min(buf.len());
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &buf[..len]))?;
-        self.writes.moved(written);
+        self.writes.record_transfer(written);
         Poll::Ready(Ok(written))
     }
 

@@ -102,7 +102,7 @@ fn writable_folder(folder: &Path) -> anyhow::Result<()> {
 
 fn peers(config: &Config, role: Option<Role>) -> anyhow::Result<()> {
     let (peers, node) = (&config.peers, &config.storage_node);
-    let unexpired = |identity| config.with_renewal(identity).map(drop);
+    let unexpired = |identity| config.with_saved_renewal(identity).map(drop);
     let as_node = || peers.node(&node.node, node.listen).and_then(unexpired);
     match role {
         Some(Role::Gateway) => peers.client_identity(PeerRole::Gateway).and_then(unexpired),

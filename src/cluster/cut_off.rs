@@ -15,9 +15,9 @@ const REPORT_AFTER: Duration = Duration::from_secs(12);
 
 /// The time since which each such node has been unreachable.
 #[derive(Default)]
-pub(super) struct CutOff(BTreeMap<String, Instant>);
+pub(super) struct CutOffNodes(BTreeMap<String, Instant>);
 
-impl CutOff {
+impl CutOffNodes {
     /// Returns the nodes that have been unreachable for at least [`REPORT_AFTER`]. Must be called
     /// for each heartbeat.
     pub(super) fn update(&mut self, store: &RemoteStore) -> Vec<String> {

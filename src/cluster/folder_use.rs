@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use holdfast_metadata::cluster::FolderReport;
 
-pub(super) struct FolderUse {
+pub(super) struct DataFolderTracker {
     id: String,
     locked_at: Instant,
     /// `None` if the file system does not record creation times. The folder then never counts as
@@ -17,7 +17,7 @@ pub(super) struct FolderUse {
     age_when_locked: Option<Duration>,
 }
 
-impl FolderUse {
+impl DataFolderTracker {
     /// Identifies the folder by its `lock` file, which the first process creates and no process
     /// replaces.
     pub(super) fn begin(lock: &Metadata) -> Self {

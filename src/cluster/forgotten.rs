@@ -17,13 +17,13 @@ use crate::start::RequestedSettings;
 use crate::start::first_start::{self, FixedSettings};
 
 /// Stops the process when its region is forgotten.
-pub(super) struct ForgottenWatch {
+pub(super) struct ForgottenRegionWatch {
     region: Region,
     /// Ends when the process stops. Its result is whether this task stopped the process.
     task: AbortOnDropHandle<bool>,
 }
 
-impl ForgottenWatch {
+impl ForgottenRegionWatch {
     /// Starts watching. Only a later `forget` counts, because a region may be set up again under
     /// its old name.
     pub(super) async fn start(

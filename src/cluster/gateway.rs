@@ -25,7 +25,7 @@ use crate::config::reachable;
 use crate::roles::Cluster;
 use crate::roles::admin::catalog;
 use crate::roles::console::Addresses;
-use crate::roles::gateway::{Gateway, unobserved_blobs};
+use crate::roles::gateway::{Gateway, blobs_without_reporting};
 use crate::start::Settings;
 
 /// The components that a gateway needs to serve requests.
@@ -46,7 +46,7 @@ impl GatewayServer<'_> {
         let cluster = self.cluster;
         let listener = HttpUrl::parse(s3_url)
             .inspect_err(|error| tracing::warn!("can't probe {s3_url}: {error}"));
-        let blobs = unobserved_blobs(self.nodes.fragments());
+        let blobs = blobs_without_reporting(self.nodes.fragments());
         Some(Prober {
             health: cluster.requests.clone(),
             cluster: cluster.id,
@@ -88,7 +88,7 @@ impl GatewayServer<'_> {
         if let Some(alerts) = &listeners.alerts {
             alerts.watch_gateway(&front);
         }
-        let _checking = AbortOnDropHandle::new(Arc::clone(&front).start_balancer_check());
+        let _balancer_task = AbortOnDropHandle::new(Arc::clone(&front).start_balancer_check());
         announce(&format!(
             "Holdfast gateway serves S3 on {s3_url} (region {}), health and metrics on {}",
             cluster.region,
@@ -121,7 +121,7 @@ impl GatewayServer<'_> {
             stop.clone(),
         );
         let transport = listeners.admin_transport();
-        let front = listeners.https.shared_by(front);
+        let front = listeners.https.with_peer_endpoint(front);
         let admin = serve_admin(listeners.admin, transport, front, limits, stop.clone());
         tokio::join!(s3, admin);
     }

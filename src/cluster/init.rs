@@ -55,7 +55,7 @@ use self::machine::MachineArg;
 use self::plan::Plan;
 use self::regions::LayoutArg;
 use self::secrets::Secrets;
-use crate::admin::certs::folder::{PRIVATE, write_changed};
+use crate::admin::certs::folder::{PRIVATE, write_if_changed};
 use crate::cli::folder as folder_value;
 
 #[derive(Debug, Default, Args)]
@@ -150,7 +150,7 @@ fn plan_and_write(args: &InitArgs) -> anyhow::Result<(Plan, String)> {
     edge::write(&args.out, &plan)?;
     text.push_str(&peers::revoke_removed(&secrets.certs, &args.remove)?);
     if saved.as_ref().map(folder::cluster_digest) != Some(folder::cluster_digest(&plan)) {
-        write_changed(&args.out.join(UNAPPLIED), UNAPPLIED_TEXT, PRIVATE)?;
+        write_if_changed(&args.out.join(UNAPPLIED_MARKER), UNAPPLIED_TEXT, PRIVATE)?;
     }
     plan.write(&args.out)?;
     let changed = folder::write_all(&args.out, &plan, &secrets)?;
@@ -173,5 +173,5 @@ fn rewrite(out: &Path) -> anyhow::Result<Plan> {
     Ok(plan_and_write(&args)?.0)
 }
 
-const UNAPPLIED: &str = "unapplied";
+const UNAPPLIED_MARKER: &str = "unapplied";
 const UNAPPLIED_TEXT: &str = "The next `holdfast cluster apply` also applies the cluster file.\n";

@@ -32,8 +32,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use super::cut_off::CutOff;
-use super::folder_use::FolderUse;
+use super::cut_off::CutOffNodes;
+use super::folder_use::DataFolderTracker;
 use super::forgotten::checked_region;
 use super::nodes::Nodes;
 use super::{SavedCertificate, renewal};
@@ -54,7 +54,7 @@ pub(super) struct JoinConfig {
     roles: &'static [ProcessRole],
     url: PostgresUrl,
     config: MetadataConfig,
-    planned: FixedSettings,
+    planned_settings: FixedSettings,
     pub(super) root: KeyPair,
     /// The record from which the next start learns whether this run ended cleanly. It is declared
     /// before `data`, so that it is dropped before the data folder is unlocked.
@@ -71,7 +71,7 @@ pub(super) struct JoinConfig {
 #[derive(Clone)]
 pub(super) struct OwnDrives {
     /// Whether a cluster has formatted them.
-    pub(super) are_used: bool,
+    pub(super) are_formatted: bool,
     pub(super) ids: Vec<DriveId>,
 }
 
@@ -113,7 +113,7 @@ impl JoinConfig {
             root,
             run: Arc::new(RunRecord::begin(data.root())),
             data: Arc::new(data),
-            planned: first_start::plan_cluster(&settings.requested)?,
+            planned_settings: first_start::plan_cluster(&settings.requested)?,
             peers: settings.peers.client_identity(peer)?,
             clock: Arc::new(MachineClock::default()),
             own_node: Weak::new(),
@@ -123,7 +123,7 @@ impl JoinConfig {
 
     /// Opens the database. May be retried after an error.
     pub(super) async fn open(&self) -> Result<Metadata, OpenError> {
-        self.open_in(self.planned.region.clone()).await
+        self.open_in(self.planned_settings.region.clone()).await
     }
 
     async fn open_in(&self, region: Region) -> Result<Metadata, OpenError> {
@@ -132,7 +132,10 @@ impl JoinConfig {
 
     /// See [`Metadata::open_without_leader`].
     pub(super) fn open_without_leader(&self, saved: LogPosition) -> Result<Metadata, OpenError> {
-        let (region, clock) = (self.planned.region.clone(), Arc::clone(&self.clock));
+        let (region, clock) = (
+            self.planned_settings.region.clone(),
+            Arc::clone(&self.clock),
+        );
         Metadata::open_without_leader(&self.config, region, clock, saved)
     }
 
@@ -145,13 +148,13 @@ impl JoinConfig {
     }
 
     /// Adds the database's address to an error.
-    pub(super) fn explain(&self, error: &OpenError) -> anyhow::Error {
+    pub(super) fn error_with_url(&self, error: &OpenError) -> anyhow::Error {
         anyhow!("{}: {error}", self.url)
     }
 }
 
 /// A process that has joined its cluster.
-pub(super) struct Joined {
+pub(super) struct JoinedProcess {
     /// The exclusive lock on the data folder, which holds this process's keys.
     data: Arc<DataFolder>,
     pub(super) cluster: Cluster,
@@ -169,30 +172,34 @@ pub(super) struct Joined {
     heartbeat: HeartbeatTask,
 }
 
-impl Joined {
+impl JoinedProcess {
     /// Joins the cluster. `admin` is the address of this process's admin listener. `metadata` is
     /// replaced if it was opened for another region.
     pub(super) async fn join(
         settings: &Settings,
-        joining: &JoinConfig,
+        join_config: &JoinConfig,
         metadata: &mut Metadata,
         admin: SocketAddr,
         https: Https,
     ) -> anyhow::Result<Self> {
-        let planned = &joining.planned;
-        let fixed =
-            first_start::fix_cluster_settings(metadata, planned, &settings.requested).await?;
+        let planned_settings = &join_config.planned_settings;
+        let fixed = first_start::load_or_init_cluster_settings(
+            metadata,
+            planned_settings,
+            &settings.requested,
+        )
+        .await?;
         let region = checked_region(
             metadata,
             &fixed,
             &settings.requested,
-            joining.own_drive_ids(),
+            join_config.own_drive_ids(),
         )
         .await?;
-        if region != planned.region {
+        if region != planned_settings.region {
             metadata.clone().close().await;
-            let opened = joining.open_in(region.clone()).await;
-            *metadata = opened.map_err(|error| joining.explain(&error))?;
+            let opened = join_config.open_in(region.clone()).await;
+            *metadata = opened.map_err(|error| join_config.error_with_url(&error))?;
         }
         let metadata = metadata.clone();
         let JoinConfig {
@@ -204,7 +211,7 @@ impl Joined {
             clock,
             own_node,
             ..
-        } = joining.clone();
+        } = join_config.clone();
         warn_of_servers(&metadata, &config.servers).await?;
         let database_lock = metadata.serve_shared().await?;
         first_start::default_policy(&metadata, &fixed).await?;
@@ -240,7 +247,8 @@ impl Joined {
             service: Default::default(),
             https: None,
             storage: StorageReport {
-                own_node: (joining.own_drives.as_ref()).map(|_| settings.storage_node.node.clone()),
+                own_node: (join_config.own_drives.as_ref())
+                    .map(|_| settings.storage_node.node.clone()),
                 ..StorageReport::default()
             },
             master_keys: None,
@@ -260,7 +268,7 @@ impl Joined {
         }
         let requests = RequestHealth::new(this_process(), settings.alerts.delay())
             .behind(&settings.proxies)
-            .after_crashes(joining.run.unclean_restarts);
+            .with_unclean_restarts(join_config.run.unclean_restarts);
         let mut heartbeat = Heartbeat {
             requests: requests.clone(),
             https: https.clone(),
@@ -269,8 +277,8 @@ impl Joined {
             reads: reads.clone(),
             metadata: metadata.clone(),
             nodes: nodes.store.clone(),
-            cut_off: CutOff::default(),
-            folder: FolderUse::begin(&data.lock_metadata()?),
+            cut_off: CutOffNodes::default(),
+            folder: DataFolderTracker::begin(&data.lock_metadata()?),
             peers: peers.clone(),
             master_keys: Arc::clone(&master_keys),
             is_upgraded: false,
@@ -315,7 +323,7 @@ impl Joined {
 
     /// Stops the process if another server takes exclusive use of the database, or another database
     /// claims the drives.
-    pub(super) fn stop_when_lost(&self, stop: &CancellationToken) {
+    pub(super) fn stop_on_takeover(&self, stop: &CancellationToken) {
         self.marker.stop_when_refused(stop);
         if let Some(database_lock) = &self.database_lock {
             stop::when_cancelled(database_lock.lost(), stop);
@@ -330,11 +338,11 @@ impl Joined {
             .as_ref()
             .is_some_and(|it| it.lost().is_cancelled());
         self.heartbeat.end(&self.cluster.metadata).await;
-        let marked = self.marker.stop().await;
+        let marker_result = self.marker.stop().await;
         self.nodes.stop().await;
         self.cluster.metadata.close().await;
         drop((self.database_lock, self.data));
-        marked?;
+        marker_result?;
         if is_lost {
             bail!(
                 "stopped because a `holdfast serve` or a schema migration has taken over the metadata database. If the \
@@ -401,8 +409,8 @@ struct Heartbeat {
     reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
-    cut_off: CutOff,
-    folder: FolderUse,
+    cut_off: CutOffNodes,
+    folder: DataFolderTracker,
     peers: PeerIdentity,
     master_keys: Arc<MasterKeys>,
     is_upgraded: bool,
@@ -443,7 +451,7 @@ impl Heartbeat {
             }
             let in_use = self.metadata.announce(row.clone()).await?;
             self.master_keys.follow(in_use);
-            self.requests.note_heartbeat();
+            self.requests.record_heartbeat();
             if let (ProcessRole::Gateway, Some(reads)) = (row.role, &self.reads) {
                 let report = reads.report(&self.metadata).await;
                 self.metadata.report_reads(row.id, report).await?;

@@ -16,24 +16,24 @@ use super::joined::JoinConfig;
 use super::listen;
 use super::server::Listeners;
 use super::storage_node::OpenNode;
-use super::waiting::Waiting;
+use super::waiting::DatabaseWait;
 use crate::config::Role;
 use crate::start::{Settings, process, stop};
 
 pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
     let stop = stop::on_signals()?;
-    let region = share_location(&mut settings)?;
+    let region = resolve_region_and_zone(&mut settings)?;
     let node = &settings.storage_node;
     settings.peers.require_machine(&node.node)?;
     // Bind briefly, to report a port conflict now. Until S3 can be served, connections to the port
     // are refused, so that clients and load balancers go to another machine.
     drop(listen(settings.listen, "S3").await?);
     // The gateway and the node each get half of the process's files and memory.
-    let listeners = Listeners::open(&settings, process::limits_of_part(2)).await?;
-    let mut joining = JoinConfig::prepare(&settings, Role::Cluster)?;
+    let listeners = Listeners::open(&settings, process::limits_per_server(2)).await?;
+    let mut join_config = JoinConfig::prepare(&settings, Role::Cluster)?;
     let node = OpenNode::open(node, region, &settings.peers).await?;
-    joining.own_node = node.api();
-    joining.own_drives = Some(node.own_drives());
+    join_config.own_node = node.api();
+    join_config.own_drives = Some(node.own_drives());
 
     let close_drives = CancellationToken::new();
     let limits = Limits {
@@ -46,14 +46,14 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
         serving.await;
         drop(stop_with_node);
     });
-    let served = serve(&settings, joining, listeners, &stop).await;
+    let served = serve(&settings, join_config, listeners, &stop).await;
     close_drives.cancel();
     node.await.context("the storage node failed")?;
     served
 }
 
 /// Puts all three roles into one region, which is returned, and the gateway into the node's zone by default.
-fn share_location(settings: &mut Settings) -> anyhow::Result<Region> {
+fn resolve_region_and_zone(settings: &mut Settings) -> anyhow::Result<Region> {
     let (node, requested) = (&settings.storage_node, &mut settings.requested);
     let configured = node.region_with(requested.region.as_ref())?;
     let region = match configured.or_else(|| requested.region_variable.clone()) {
@@ -68,13 +68,13 @@ fn share_location(settings: &mut Settings) -> anyhow::Result<Region> {
 /// Runs the gateway and the worker, once there is a database.
 async fn serve(
     settings: &Settings,
-    joining: JoinConfig,
+    join_config: JoinConfig,
     listeners: Listeners,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    let waiting = Waiting {
+    let waiting = DatabaseWait {
         settings,
-        joining: &joining,
+        join_config: &join_config,
         listeners: &listeners,
         is_transient,
         responds_immediately: true,
@@ -117,7 +117,7 @@ mod tests {
             ..ServeArgs::default()
         };
         let mut settings = Settings::for_role(Role::Cluster, args)?;
-        let region = share_location(&mut settings)?;
+        let region = resolve_region_and_zone(&mut settings)?;
         assert_eq!(settings.requested.region.as_ref(), Some(&region));
         Ok(format!("{region}/{}", settings.zone.unwrap()))
     }

@@ -89,7 +89,7 @@ impl Renewal {
         let renewed = if own.has_renewer {
             Some(self.renew(&own.peer, &chain).await?)
         } else {
-            self.metadata.setting(&record_name(&chain)?).await?
+            self.metadata.setting(&renewal_setting_key(&chain)?).await?
         };
         if let Some(renewed) = renewed {
             self.peers.accept_renewal(&renewed)?;
@@ -120,7 +120,7 @@ impl Renewal {
     /// renewed certificate, the recorded one is used, even if the original expired too long ago to
     /// be renewed.
     async fn renew(&self, peer: &Peer, chain: &str) -> anyhow::Result<String> {
-        let name = record_name(chain)?;
+        let name = renewal_setting_key(chain)?;
         let recorded = self.metadata.setting(&name).await?;
         let renewed = self.peers.renew(peer, chain, recorded.as_deref())?;
         if renewed != chain && recorded.as_ref() != Some(&renewed) {
@@ -131,7 +131,7 @@ impl Renewal {
     }
 }
 
-fn record_name(chain: &str) -> anyhow::Result<String> {
+fn renewal_setting_key(chain: &str) -> anyhow::Result<String> {
     let serial = PeerCertificate::read_pem(chain)?.serial;
     Ok(format!("renewed-certificate/{serial}"))
 }

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use holdfast_net::peers::{PeerIdentity, PeerRole};
 use holdfast_storage_node::read_identity;
 
-use crate::admin::certs::folder::{PUBLIC, write_changed};
+use crate::admin::certs::folder::{PUBLIC, write_if_changed};
 
 pub(crate) struct SavedCertificate {
     peers: PeerIdentity,
@@ -101,7 +101,7 @@ impl CopyLocation {
             // A folder that is not a drive yet must stay empty.
             read_identity(&self.folder)?;
         }
-        write_changed(&self.file(own.peer.role), &chain, PUBLIC)
+        write_if_changed(&self.file(own.peer.role), &chain, PUBLIC)
     }
 }
 

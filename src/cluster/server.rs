@@ -20,10 +20,10 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use super::forgotten::ForgottenWatch;
+use super::forgotten::ForgottenRegionWatch;
 use super::gateway::GatewayServer;
-use super::joined::{JoinConfig, Joined, address_of};
-use super::waiting::{self, Waiting};
+use super::joined::{JoinConfig, JoinedProcess, address_of};
+use super::waiting::{self, DatabaseWait};
 use super::{announce, leader_position, listen};
 use crate::config::{Role, reachable};
 use crate::roles::worker::flush_journal;
@@ -38,16 +38,20 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
         _ => None,
     };
     let listeners = Listeners::open(&settings, process::limits()).await?;
-    let joining = JoinConfig::prepare(&settings, role)?;
+    let join_config = JoinConfig::prepare(&settings, role)?;
     if s3.is_none() || settings.metadata_servers.is_empty() {
-        let mut metadata = joining.open().await.map_err(|it| joining.explain(&it))?;
-        let member = Member::start(&settings, &joining, &mut metadata, &listeners, &stop).await?;
+        let mut metadata = join_config
+            .open()
+            .await
+            .map_err(|it| join_config.error_with_url(&it))?;
+        let member =
+            Member::start(&settings, &join_config, &mut metadata, &listeners, &stop).await?;
         return member.serve(&settings, s3, listeners, &stop).await;
     }
     drop(s3);
-    let waiting = Waiting {
+    let waiting = DatabaseWait {
         settings: &settings,
-        joining: &joining,
+        join_config: &join_config,
         listeners: &listeners,
         is_transient: waiting::is_leader_offline,
         responds_immediately: false,
@@ -88,9 +92,9 @@ impl Listeners {
 
     /// Duplicates the admin listener, for a temporary service that runs until the process has
     /// joined the cluster. The alerts stay with the original.
-    pub(super) fn share(&self) -> io::Result<Self> {
+    pub(super) fn duplicate(&self) -> io::Result<Self> {
         Ok(Self {
-            admin: share(&self.admin)?,
+            admin: duplicate(&self.admin)?,
             admin_address: self.admin_address,
             https: self.https.clone(),
             limits: self.limits.clone(),
@@ -120,14 +124,14 @@ impl Listeners {
 }
 
 /// A second listener on the same socket. Connections wait in its queue while neither accepts them.
-pub(super) fn share(listener: &TcpListener) -> io::Result<TcpListener> {
+pub(super) fn duplicate(listener: &TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
 /// A process that has joined its cluster and started its roles.
 pub(super) struct Member {
-    joined: Joined,
-    forgotten: ForgottenWatch,
+    joined: JoinedProcess,
+    forgotten: ForgottenRegionWatch,
     roles: Roles,
     /// The temporary gateway that served reads from a PostgreSQL standby before the join. It may
     /// still be finishing its requests.
@@ -139,15 +143,15 @@ impl Member {
     /// be retried with a newly opened `metadata`.
     pub(super) async fn start(
         settings: &Settings,
-        joining: &JoinConfig,
+        join_config: &JoinConfig,
         metadata: &mut Metadata,
         listeners: &Listeners,
         stop: &CancellationToken,
     ) -> anyhow::Result<Self> {
-        let https = listeners.https.clone().with_peers(joining.peers());
+        let https = listeners.https.clone().with_peers(join_config.peers());
         let admin = listeners.admin_address;
-        let joined = Joined::join(settings, joining, metadata, admin, https).await?;
-        let forgotten = ForgottenWatch::start(metadata, stop).await?;
+        let joined = JoinedProcess::join(settings, join_config, metadata, admin, https).await?;
+        let forgotten = ForgottenRegionWatch::start(metadata, stop).await?;
         let roles = Roles::start(RoleParts {
             cluster: &joined.cluster,
             settings,
@@ -171,7 +175,7 @@ impl Member {
                 gateway.blobs.clone(),
             )
         });
-        joined.stop_when_lost(stop);
+        joined.stop_on_takeover(stop);
         Ok(Self {
             joined,
             forgotten,
@@ -201,10 +205,10 @@ impl Member {
         let journal_task = admin.is_none().then(spawn_journal_writer);
 
         let renew = |tls: Tls| AbortOnDropHandle::new(tokio::spawn(tls.watch()));
-        let renewing = https.tls().map(renew);
-        let following =
+        let renewal_task = https.tls().map(renew);
+        let https_sync_task =
             AbortOnDropHandle::new(tokio::spawn(https.clone().follow(metadata.clone())));
-        let watching = AbortOnDropHandle::new(tokio::spawn(watch_peers(
+        let peer_watch_task = AbortOnDropHandle::new(tokio::spawn(watch_peers(
             joined.facts.clone(),
             metadata.clone(),
         )));
@@ -215,7 +219,7 @@ impl Member {
         if let Some(s3) = s3 {
             let saving =
                 leader_position::save_periodically(metadata.clone(), settings.data.clone());
-            let _saving = AbortOnDropHandle::new(tokio::spawn(saving));
+            let _position_task = AbortOnDropHandle::new(tokio::spawn(saving));
             let local = joined.worker_id.zip(api);
             let server = GatewayServer {
                 settings,
@@ -226,21 +230,21 @@ impl Member {
                 gateway: &roles.gateway,
                 worker: local.map(|(id, api)| LocalWorker { id, api }),
             };
-            let finishing = async {
+            let drain_standby_gateway = async {
                 if let Some(tasks) = &self.standby_gateway {
                     stop.cancelled().await;
                     let _late = tokio::time::timeout(settings.stop_timeout, tasks.wait()).await;
                 }
             };
-            tokio::join!(server.serve(s3, listeners, stop), finishing);
+            tokio::join!(server.serve(s3, listeners, stop), drain_standby_gateway);
         } else if let Some(api) = api {
             let transport = listeners.admin_transport();
             let (listener, limits) = (listeners.admin, listeners.limits);
-            let service = https.shared_by(Arc::new(api));
+            let service = https.with_peer_endpoint(Arc::new(api));
             serve_admin(listener, transport, service, limits, stop.clone()).await;
             drop(listeners.alerts);
         }
-        drop((journal_task, renewing, following, watching));
+        drop((journal_task, renewal_task, https_sync_task, peer_watch_task));
 
         if admin.is_none() {
             flush_journal(journal_writer(&joined)).await;
@@ -253,7 +257,7 @@ impl Member {
 
 /// Returns a writer for the *journal*, the continuous backup of the metadata on this region's
 /// drives. Normally a worker writes it, and a gateway stands in while no worker does.
-fn journal_writer(joined: &Joined) -> JournalWriter {
+fn journal_writer(joined: &JoinedProcess) -> JournalWriter {
     let store = joined.nodes.store.in_region(joined.cluster.region.clone());
     let region = JournalDrives {
         metadata: joined.cluster.metadata.clone(),

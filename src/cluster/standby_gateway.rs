@@ -24,7 +24,7 @@ use super::forgotten::checked_region;
 use super::gateway::GatewayServer;
 use super::nodes::Nodes;
 use super::server::Listeners;
-use super::waiting::Waiting;
+use super::waiting::DatabaseWait;
 use crate::config::Destination;
 use crate::roles::worker::this_process;
 use crate::roles::{Cluster, Drives, RoleParts, Roles};
@@ -41,7 +41,7 @@ pub(super) struct StandbyGateway {
 }
 
 /// The conditions under which the standby gateway may serve.
-pub(super) struct Checks<'a> {
+pub(super) struct StandbyChecks<'a> {
     settings: &'a Settings,
     own_drives: Option<&'a [DriveId]>,
     /// A handle whose queries fail once the standby has restarted.
@@ -54,10 +54,10 @@ impl StandbyGateway {
     /// Starts the gateway, and returns it with the checks that the caller must keep running.
     /// `metadata` must have been opened without a leader.
     pub(super) async fn start<'a>(
-        waiting: &Waiting<'a>,
+        waiting: &DatabaseWait<'a>,
         metadata: &Metadata,
-    ) -> anyhow::Result<(Self, Checks<'a>)> {
-        let (settings, joining) = (waiting.settings, waiting.joining);
+    ) -> anyhow::Result<(Self, StandbyChecks<'a>)> {
+        let (settings, join_config) = (waiting.settings, waiting.join_config);
         ensure!(
             !matches!(
                 settings.audit.destination(),
@@ -69,18 +69,18 @@ impl StandbyGateway {
         let standby = view.context(NO_STANDBY)?.metadata;
         let fixed = FixedSettings::load(&standby).await?;
         let fixed = fixed.context("the standby has no cluster")?;
-        let (peers, clock) = (joining.peers(), &joining.clock);
-        metadata.use_root_key(root_key::row(&joining.root, clock.now_ms()));
-        let master_keys = MasterKeys::in_cluster(joining.data.master_keys(), &standby, clock);
+        let (peers, clock) = (join_config.peers(), &join_config.clock);
+        metadata.use_root_key(root_key::row(&join_config.root, clock.now_ms()));
+        let master_keys = MasterKeys::in_cluster(join_config.data.master_keys(), &standby, clock);
         let master_keys = Arc::new(master_keys.await?);
         let saved =
             SavedCertificate::load(&peers, Some(&settings.data), &settings.storage_node.drives);
         let nodes = Nodes::start(&standby, peers.clone(), saved, settings.zone.clone()).await?;
-        nodes.store.set_own_node(joining.own_node.clone());
+        nodes.store.set_own_node(join_config.own_node.clone());
         let marks = Marks::new(standby.clone(), nodes.fragments(), nodes.store.marks());
-        let checks = Checks {
+        let checks = StandbyChecks {
             settings,
-            own_drives: joining.own_drive_ids(),
+            own_drives: join_config.own_drive_ids(),
             standby,
             marker: Marker::of_nodes(marks),
         };
@@ -92,7 +92,7 @@ impl StandbyGateway {
             layout: fixed.layout,
             metadata: metadata.clone(),
             master_keys,
-            root_access_key: joining.root.access_key.clone(),
+            root_access_key: join_config.root.access_key.clone(),
             clock: Arc::clone(clock),
             reads: None,
             https: waiting.listeners.https.clone().with_peers(peers),
@@ -130,7 +130,7 @@ impl StandbyGateway {
         tracing::warn!("serving only local reads, from the standby, until there is a leader");
         listeners.https = self.cluster.https.clone();
         let tls = listeners.https.tls();
-        let _renewing = tls.map(|it| AbortOnDropHandle::new(tokio::spawn(it.watch())));
+        let _renewal_task = tls.map(|it| AbortOnDropHandle::new(tokio::spawn(it.watch())));
         let server = GatewayServer {
             settings: &self.settings,
             cluster: &self.cluster,
@@ -146,7 +146,7 @@ impl StandbyGateway {
     }
 }
 
-impl Checks<'_> {
+impl StandbyChecks<'_> {
     pub(super) async fn until_failure(&self) -> anyhow::Error {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;

@@ -65,7 +65,7 @@ impl OpenNode {
             folders: config.drives.clone(),
             may_share_disk: config.shared_disk,
             replaces_empty_drives: std::env::var(REPLACE_EMPTY_DRIVES).is_ok_and(|it| it == "true"),
-            store: config.store_of_node(),
+            store: config.node_store_config(),
         })
         .await?;
         announce(&format!(
@@ -91,19 +91,19 @@ impl OpenNode {
     pub(super) fn own_drives(&self) -> OwnDrives {
         let view = self.node.view();
         OwnDrives {
-            are_used: view.cluster.is_some(),
+            are_formatted: view.cluster.is_some(),
             ids: view.drives.iter().map(|it| it.id).collect(),
         }
     }
 
     /// Serves until `stop`, then closes the drives.
     pub(super) async fn serve(self, mut limits: Limits, stop: CancellationToken) {
-        let renewing = tokio::spawn(self.saved.watch());
+        let renewal_task = tokio::spawn(self.saved.watch());
         // Writes need no lower limit than other requests. A fragment write has only one file open,
         // whereas a gateway's object write has many.
         limits.max_writes = limits.max_requests;
         self.api.serve(self.listener, limits, stop).await;
-        renewing.abort();
+        renewal_task.abort();
         self.node.stop().await;
     }
 }

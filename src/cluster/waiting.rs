@@ -18,16 +18,16 @@ use tokio_util::task::TaskTracker;
 
 use super::forgotten::are_forgotten;
 use super::joined::JoinConfig;
-use super::server::{Listeners, Member, share};
+use super::server::{Listeners, Member, duplicate};
 use super::standby_gateway::StandbyGateway;
 use super::{leader_position, listen};
 use crate::start::Settings;
 use crate::start::first_start::FixedSettings;
 
 /// A gateway that is waiting for the metadata database.
-pub(super) struct Waiting<'a> {
+pub(super) struct DatabaseWait<'a> {
     pub(super) settings: &'a Settings,
-    pub(super) joining: &'a JoinConfig,
+    pub(super) join_config: &'a JoinConfig,
     pub(super) listeners: &'a Listeners,
     /// Returns whether an error is transient and should be retried.
     pub(super) is_transient: fn(&OpenError) -> bool,
@@ -44,7 +44,7 @@ struct InterimServices {
     s3: Option<TcpListener>,
 }
 
-impl Waiting<'_> {
+impl DatabaseWait<'_> {
     /// Waits until the roles have started. Returns the process with its S3 listener, or `None` after
     /// `stop`.
     pub(super) async fn until_started(
@@ -107,30 +107,42 @@ impl Waiting<'_> {
         metadata: &mut Metadata,
         stop: &CancellationToken,
     ) -> anyhow::Result<Member> {
-        if let Some(drives) = &self.joining.own_drives {
-            report_used_drives(metadata, &self.settings.storage_node.node, drives.are_used).await?;
+        if let Some(drives) = &self.join_config.own_drives {
+            report_used_drives(
+                metadata,
+                &self.settings.storage_node.node,
+                drives.are_formatted,
+            )
+            .await?;
         }
-        Member::start(self.settings, self.joining, metadata, self.listeners, stop).await
+        Member::start(
+            self.settings,
+            self.join_config,
+            metadata,
+            self.listeners,
+            stop,
+        )
+        .await
     }
 
     async fn open(&self, leader_offline: &CancellationToken) -> anyhow::Result<Metadata> {
         let mut log = RepeatedWarning::default();
         tracing::info!("connecting to the metadata database");
         let metadata = loop {
-            let error = match self.joining.open().await {
+            let error = match self.join_config.open().await {
                 Ok(metadata) => break metadata,
                 Err(error) if (self.is_transient)(&error) => error,
-                Err(error) => return Err(self.joining.explain(&error)),
+                Err(error) => return Err(self.join_config.error_with_url(&error)),
             };
             if is_leader_offline(&error) {
                 leader_offline.cancel();
             }
-            let error = self.joining.explain(&error);
+            let error = self.join_config.error_with_url(&error);
             log.warn(format!("waiting for the metadata database: {error}"));
             tokio::time::sleep(RETRY_AFTER).await;
         };
         if self.settings.wait_for_region {
-            let drives = self.joining.own_drive_ids().unwrap_or_default();
+            let drives = self.join_config.own_drive_ids().unwrap_or_default();
             wait_for_region(&metadata, drives, leader_offline).await;
         }
         Ok(metadata)
@@ -148,13 +160,13 @@ impl Waiting<'_> {
         if !self.responds_immediately {
             leader_offline.cancelled().await;
         }
-        let mut front = self.report_wait(interim, since)?;
+        let mut front = self.serve_wait_status(interim, since)?;
         leader_offline.cancelled().await;
         let Some(saved) = leader_position::read(&self.settings.data) else {
             tracing::info!("serving no local reads: the data folder has no position of the leader");
             return pending().await;
         };
-        let metadata = self.joining.open_without_leader(saved)?;
+        let metadata = self.join_config.open_without_leader(saved)?;
         let mut log = RepeatedWarning::default();
         loop {
             tokio::time::sleep(RETRY_AFTER).await;
@@ -170,26 +182,26 @@ impl Waiting<'_> {
             };
             let s3 = interim.s3.insert(listen(self.settings.listen, "S3").await?);
             let end = interim.end.child_token();
-            let serving = gateway.serve(share(s3)?, self.listeners.share()?, end.clone());
+            let serving = gateway.serve(duplicate(s3)?, self.listeners.duplicate()?, end.clone());
             interim.tasks.spawn(serving);
             front.cancel();
             let error = checks.until_failure().await;
             tracing::warn!("no longer serving local reads: {error:#}");
             end.cancel();
             interim.s3 = None;
-            front = self.report_wait(interim, since)?;
+            front = self.serve_wait_status(interim, since)?;
         }
     }
 
     /// Serves the admin listener until the returned token is cancelled.
-    fn report_wait(
+    fn serve_wait_status(
         &self,
         interim: &InterimServices,
         since: Instant,
     ) -> anyhow::Result<CancellationToken> {
         let (listeners, end) = (self.listeners, interim.end.child_token());
         tokio::spawn(serve_admin(
-            share(&listeners.admin)?,
+            duplicate(&listeners.admin)?,
             listeners.admin_transport(),
             Arc::new(WaitingFront { since }),
             listeners.limits.clone(),
@@ -280,7 +292,7 @@ struct RepeatedWarning(Option<(String, Instant)>);
 impl RepeatedWarning {
     fn warn(&mut self, message: String) {
         let is_recent =
-            |(last, at): &(String, Instant)| *last == message && at.elapsed() < LOG_AGAIN;
+            |(last, at): &(String, Instant)| *last == message && at.elapsed() < LOG_REPEAT_INTERVAL;
         if !self.0.as_ref().is_some_and(is_recent) {
             tracing::warn!("{message}");
             self.0 = Some((message, Instant::now()));
@@ -289,4 +301,4 @@ impl RepeatedWarning {
 }
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-const LOG_AGAIN: Duration = Duration::from_secs(60);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);

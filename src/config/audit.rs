@@ -15,7 +15,7 @@ use http::HeaderValue;
 use serde::Deserialize;
 
 use super::edge::wire;
-use super::{path_if_set, with_home};
+use super::{expand_home, path_if_set};
 
 const WEBHOOK_DEADLINE: Duration = Duration::from_secs(10);
 /// Maximum length of the prefix in an `s3://` target. It leaves room for the rest of a log object's
@@ -153,7 +153,7 @@ fn parse(target: &str) -> Result<Option<Destination>, String> {
         ));
     }
     let Some((scheme, rest)) = target.split_once("://") else {
-        return Ok((!target.is_empty()).then(|| Destination::File(with_home(target.into()))));
+        return Ok((!target.is_empty()).then(|| Destination::File(expand_home(target.into()))));
     };
     Ok(Some(match scheme.to_ascii_lowercase().as_str() {
         "file" => Destination::File(rest.into()),

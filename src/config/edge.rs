@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use holdfast_net::server::{NamedBy, Network, Proxies, TlsFiles};
+use holdfast_net::server::{ClientAddressSource, Network, Proxies, TlsFiles};
 use holdfast_net::{HttpUrl, Trust, Wire};
 use serde::{Deserialize, Deserializer};
 
@@ -77,10 +77,10 @@ pub(crate) fn proxies(
     trusted: &[Network],
 ) -> Result<Proxies, (&'static str, String)> {
     let named_by = match source {
-        ClientAddress::Peer => NamedBy::Nothing,
-        ClientAddress::ProxyProtocol => NamedBy::ProxyProtocol,
-        ClientAddress::Forwarded => NamedBy::Forwarded,
-        ClientAddress::XForwardedFor => NamedBy::XForwardedFor,
+        ClientAddress::Peer => ClientAddressSource::Nothing,
+        ClientAddress::ProxyProtocol => ClientAddressSource::ProxyProtocol,
+        ClientAddress::Forwarded => ClientAddressSource::Forwarded,
+        ClientAddress::XForwardedFor => ClientAddressSource::XForwardedFor,
     };
     match (source, trusted.is_empty()) {
         (ClientAddress::Peer, false) => Err((

@@ -105,7 +105,7 @@ impl Config {
     /// Loads into `peers` the renewed certificate that a server on this machine has saved. This is
     /// for commands that run beside the server and use its identity. Fails if the certificate has
     /// expired and no valid renewal is found.
-    pub(crate) fn with_renewal(&self, peers: PeerIdentity) -> anyhow::Result<PeerIdentity> {
+    pub(crate) fn with_saved_renewal(&self, peers: PeerIdentity) -> anyhow::Result<PeerIdentity> {
         let data = std::env::var_os("HOLDFAST_DATA").filter(|it| !it.is_empty());
         let data = data.map_or_else(|| self.cluster.data.clone(), PathBuf::from);
         SavedCertificate::load(&peers, Some(&data), &self.storage_node.drives);

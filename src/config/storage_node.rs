@@ -93,16 +93,16 @@ impl StorageNodeConfig {
 
     /// Returns the drive settings for `serve`.
     pub(crate) fn store(&self) -> StoreConfig {
-        self.store_packing(StoreConfig::PACKED_BYTES.1)
+        self.store_with_packed_default(StoreConfig::PACKED_BYTES.1)
     }
 
     /// Returns the drive settings for a cluster's node. Its default for `packed_bytes` is lower
     /// than that of `serve`, so that the node can still be downgraded to the previous release.
-    pub(crate) fn store_of_node(&self) -> StoreConfig {
-        self.store_packing(StoreConfig::default().packed_bytes)
+    pub(crate) fn node_store_config(&self) -> StoreConfig {
+        self.store_with_packed_default(StoreConfig::default().packed_bytes)
     }
 
-    fn store_packing(&self, default_packed_bytes: u64) -> StoreConfig {
+    fn store_with_packed_default(&self, default_packed_bytes: u64) -> StoreConfig {
         StoreConfig {
             node: self.node.clone(),
             zone: self.zone.clone(),

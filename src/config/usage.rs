@@ -44,7 +44,7 @@ impl Role {
     }
 
     /// Returns warnings for the `given` names that this role does not use, one for each reason.
-    pub(crate) fn unused(self, given: &[String]) -> Vec<String> {
+    pub(crate) fn unused_warnings(self, given: &[String]) -> Vec<String> {
         let groups = USAGE.iter().filter(|group| !group.roles.contains(&self));
         let warning = |group: &Group| {
             let names = given.iter().filter(|name| group.has(name));
@@ -67,7 +67,7 @@ impl Role {
     /// Warns about a flag that was given, if this role does not use it. Its variable is reported separately.
     pub(crate) fn warn_of_flag(self, flag: &str, variable: &str, is_given: bool) {
         if is_given && std::env::var_os(variable).is_none_or(|value| value.is_empty()) {
-            for warning in self.unused(&[flag.to_owned()]) {
+            for warning in self.unused_warnings(&[flag.to_owned()]) {
                 tracing::warn!("{warning}");
             }
         }
@@ -82,7 +82,7 @@ impl Role {
         };
         names.retain(|name| name.starts_with("HOLDFAST_") && !is_foreign(name));
         names.sort();
-        let mut warnings = self.unused(&names);
+        let mut warnings = self.unused_warnings(&names);
         names.retain(|name| !USAGE.iter().any(|group| group.has(name)));
         if !names.is_empty() {
             warnings.push(format!(
@@ -329,18 +329,22 @@ mod tests {
                 "",
             ),
         ] {
-            let mut unused = Vec::new();
+            let mut unused_warnings = Vec::new();
             for flag in command.get_arguments() {
                 if flag
                     .get_env()
                     .is_some_and(|it| !role.uses(it.to_str().unwrap()))
                 {
                     let long = flag.get_long().unwrap();
-                    assert_eq!(role.unused(&[format!("--{long}")]).len(), 1, "{long}");
-                    unused.push(long);
+                    assert_eq!(
+                        role.unused_warnings(&[format!("--{long}")]).len(),
+                        1,
+                        "{long}"
+                    );
+                    unused_warnings.push(long);
                 }
             }
-            assert_eq!(unused.join(" "), ignored, "{role}");
+            assert_eq!(unused_warnings.join(" "), ignored, "{role}");
         }
     }
 
@@ -350,11 +354,13 @@ mod tests {
             "gateway.domains = []\ngateway.listen = ':1'\n[worker]\ndrive_gone_seconds = 1",
         );
         assert_eq!(
-            Worker.unused(&given),
+            Worker.unused_warnings(&given),
             ["`holdfast worker` ignores gateway.domains, gateway.listen: it does not serve S3"]
         );
-        assert_eq!(StorageNode.unused(&given).len(), 2);
-        assert!(Serve.unused(&given).is_empty() && Cluster.unused(&given).is_empty());
+        assert_eq!(StorageNode.unused_warnings(&given).len(), 2);
+        assert!(
+            Serve.unused_warnings(&given).is_empty() && Cluster.unused_warnings(&given).is_empty()
+        );
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub(crate) fn folder_path(path: PathBuf) -> Result<PathBuf, String> {
         Some(rest) if !rest.is_empty() && !rest.starts_with('/') => {
             "is not expanded to that user's home folder: write the full path"
         }
-        _ => return Ok(super::with_home(path)),
+        _ => return Ok(super::expand_home(path)),
     };
     match path.exists() {
         true => Ok(path),

@@ -81,7 +81,7 @@ impl Folders {
     }
 
     /// Whether neither the data folder nor a drive has a store.
-    pub(super) fn are_new(&self) -> bool {
+    pub(super) fn is_new_store(&self) -> bool {
         !has_store(&self.data) && self.drives.iter().all(|it| read_identity(it).is_err())
     }
 
@@ -126,7 +126,7 @@ impl Folders {
     /// Creates the drive folders, but only for a new store. Later, a missing folder may be an
     /// unmounted disk.
     pub(super) fn create_drives(&self) -> anyhow::Result<()> {
-        let drives = if self.are_new() {
+        let drives = if self.is_new_store() {
             &self.drives[..]
         } else {
             &[]
@@ -138,7 +138,7 @@ impl Folders {
     }
 
     /// The parts of the store that `DIR/*` does not match.
-    pub(super) fn hidden(&self) -> Vec<&PathBuf> {
+    pub(super) fn hidden_folders(&self) -> Vec<&PathBuf> {
         let all = [&self.data].into_iter().chain(&self.drives);
         all.filter(|it| it.ends_with(HIDDEN_DATA) || it.ends_with(HIDDEN_DRIVE))
             .collect()

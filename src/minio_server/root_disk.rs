@@ -13,7 +13,7 @@ use holdfast_minio::Volume;
 
 use super::variables::Variables;
 
-const THRESHOLD: [&str; 2] = [
+const THRESHOLD_VARIABLES: [&str; 2] = [
     "MINIO_ROOTDRIVE_THRESHOLD_SIZE",
     "MINIO_ROOTDISK_THRESHOLD_SIZE",
 ];
@@ -49,7 +49,7 @@ pub(super) fn refuse(folders: &[PathBuf], variables: &Variables) -> anyhow::Resu
 /// Returns the size up to which a file system counts as the root file system, with the name of the
 /// variable that sets it.
 fn threshold(variables: &Variables) -> anyhow::Result<Option<(&'static str, u64)>> {
-    let mut given = THRESHOLD.into_iter();
+    let mut given = THRESHOLD_VARIABLES.into_iter();
     let Some((name, text)) = given.find_map(|name| Some((name, variables.get(name)?))) else {
         return Ok(None);
     };

@@ -31,15 +31,15 @@ pub(crate) struct MinioServer {
     pub(super) takeover: Option<Takeover>,
     /// What remains of MinIO's volume after `import release` has deleted its objects: only its
     /// settings.
-    pub(super) retired: Option<Volume>,
+    pub(super) retired_volume: Option<Volume>,
     /// MinIO's variables from the environment and from its variables file.
     pub(super) variables: Variables,
     /// MinIO's certificate, if a legacy store ignores it.
     pub(super) unused_certs: Option<TlsFiles>,
     /// The certificates in subfolders of MinIO's folder of certificates.
-    pub(crate) more_certs: Vec<TlsFiles>,
+    pub(crate) extra_certs: Vec<TlsFiles>,
     /// The further addresses of the host names of the S3 listener and the admin listener.
-    pub(crate) more_addresses: [Vec<std::net::IpAddr>; 2],
+    pub(crate) extra_addresses: [Vec<std::net::IpAddr>; 2],
     pub(super) findings: Vec<Finding>,
     /// The subfolders that existed at startup.
     pub(super) subfolders: BTreeSet<std::path::PathBuf>,
@@ -88,7 +88,7 @@ impl MinioServer {
 
     fn volumes(&self) -> Vec<&Volume> {
         let present = self.takeover.iter().map(|it| &it.volume);
-        present.chain(&self.retired).collect()
+        present.chain(&self.retired_volume).collect()
     }
 
     /// Runs the takeover, which must finish before S3 is served. Returns lines for the banner.
@@ -126,7 +126,11 @@ impl MinioServer {
             tracing::warn!("{}. {} {}", finding.cause, finding.risk, finding.next_step);
         }
         self.findings.extend(differences);
-        admin.findings.of_start.lock().append(&mut self.findings);
+        admin
+            .findings
+            .startup_findings
+            .lock()
+            .append(&mut self.findings);
         Ok(lines)
     }
 
@@ -172,17 +176,22 @@ fn legacy_store_findings(
     let variables = variables.overriding(Variables::new(
         unused_certs.map(|it| (CERTS_DIR.to_owned(), it.cert.display().to_string())),
     ));
-    let hidden =
-        Vec::from_iter(folders.hidden().iter().map(|it| it.display().to_string())).join(", ");
-    let next_step = match hidden.is_empty() {
+    let hidden_folders = Vec::from_iter(
+        folders
+            .hidden_folders()
+            .iter()
+            .map(|it| it.display().to_string()),
+    )
+    .join(", ");
+    let next_step = match hidden_folders.is_empty() {
         true => "`holdfast serve` has created this store: use its settings, which configuration.md lists.".to_owned(),
         false => format!(
-            "Stop the server, and replace the dot in the name of {hidden} by an underscore, as in {DATA}. All of MinIO's \
+            "Stop the server, and replace the dot in the name of {hidden_folders} by an underscore, as in {DATA}. All of MinIO's \
              settings then apply: see migrate.md."
         ),
     };
     let mut findings = variables.missing_protections(&next_step);
-    if !hidden.is_empty() {
+    if !hidden_folders.is_empty() {
         let risk = "A backup of DIR/* does not contain it.";
         findings.push(Finding::new(
             Severity::Info,

@@ -19,14 +19,14 @@ const MAX_WIDTH: u8 = 16;
 
 /// Fills in the sizes that no flag or configuration setting has set. `volume` is MinIO's volume, if
 /// the folders have one.
-pub(super) fn fit(
+pub(super) fn derive_sizes(
     settings: &mut Settings,
     folders: &Folders,
     variables: &Variables,
     volume: Option<&Volume>,
 ) -> anyhow::Result<()> {
     let requested = &mut settings.requested;
-    if folders.are_new() && requested.layout.is_none() && requested.drives.is_none() {
+    if folders.is_new_store() && requested.layout.is_none() && requested.drives.is_none() {
         match u8::try_from(requested.folders.len()).unwrap_or(u8::MAX) {
             // Only one folder was given. Parity on a single disk can repair only damaged blocks, so
             // one parity fragment is enough.

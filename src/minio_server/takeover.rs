@@ -274,7 +274,7 @@ impl Takeover {
         key_rights: &mut BTreeMap<String, String>,
     ) -> anyhow::Result<Vec<String>> {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let connection = OwnListener {
+        let connection = LoopbackListener {
             url: format!("http://{}", listener.local_addr()?),
             root: root.clone(),
         };
@@ -334,12 +334,12 @@ fn finding(state: &State) -> Option<Finding> {
 /// A temporary admin listener on loopback for importing users, because the importer is a client of
 /// the admin API. The real admin listener can't be used: it must not answer health checks before S3
 /// is served.
-struct OwnListener {
+struct LoopbackListener {
     url: String,
     root: KeyPair,
 }
 
-impl Connection for OwnListener {
+impl Connection for LoopbackListener {
     fn endpoint(&self, _: Option<&Path>) -> anyhow::Result<Endpoint> {
         Endpoint::parse(&self.url, None, &[])
     }

@@ -254,7 +254,7 @@ impl Variables {
     }
 
     /// Logs a warning for the variables that are not in `used`.
-    pub(crate) fn warn_of_others(&self, used: &Self, advice: &str) {
+    pub(crate) fn warn_of_unused(&self, used: &Self, advice: &str) {
         let names = Vec::from_iter(
             self.0
                 .keys()

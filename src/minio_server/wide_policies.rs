@@ -34,12 +34,12 @@ pub(super) async fn review(
         return Ok(serde_json::from_str(&reviewed)?);
     }
     let mut is_complete = true;
-    for (bucket, text) in stored(metadata).await? {
+    for (bucket, text) in bucket_policies(metadata).await? {
         if !buckets.contains(&bucket) {
             continue;
         }
-        let original = volume.and_then(|it| original(it, &bucket));
-        let (old, new) = original.as_ref().map_or((None, None), |it| {
+        let minio_original = volume.and_then(|it| minio_original(it, &bucket));
+        let (old, new) = minio_original.as_ref().map_or((None, None), |it| {
             let new = minio_policy::translate(it, PolicyKind::Bucket, BUCKET_POLICY_BYTES);
             (
                 minio_policy::rewrite_of_0_22(it),
@@ -50,7 +50,7 @@ pub(super) async fn review(
         match new {
             Some(new) if new == text => {}
             Some(new) if is_old_translation => {
-                if let Err(error) = correct(admin, &bucket, new).await {
+                if let Err(error) = correct_policy(admin, &bucket, new).await {
                     tracing::warn!(%error, bucket, "can't correct the bucket's policy; the next start tries again");
                     is_complete = false;
                     suspect.insert(bucket, text);
@@ -69,7 +69,7 @@ pub(super) async fn review(
     Ok(suspect)
 }
 
-async fn stored(metadata: &Metadata) -> anyhow::Result<Policies> {
+async fn bucket_policies(metadata: &Metadata) -> anyhow::Result<Policies> {
     let (mut all, mut after) = (Policies::new(), String::new());
     loop {
         let page = metadata
@@ -83,12 +83,12 @@ async fn stored(metadata: &Metadata) -> anyhow::Result<Policies> {
     }
 }
 
-fn original(volume: &Volume, bucket: &str) -> Option<Value> {
+fn minio_original(volume: &Volume, bucket: &str) -> Option<Value> {
     let settings = volume.recorded_bucket(bucket).ok()??;
     serde_json::from_str(settings.documents.get("policy")?).ok()
 }
 
-async fn correct(admin: &Admin, bucket: &str, policy: String) -> anyhow::Result<()> {
+async fn correct_policy(admin: &Admin, bucket: &str, policy: String) -> anyhow::Result<()> {
     let id = admin.metadata.bucket(bucket).await?.id;
     let import = admin.metadata.imports(Some(id)).await?.pop();
     // If the bucket's import is still in progress, let it refresh its record of the bucket's
@@ -111,7 +111,7 @@ pub(super) async fn finding(
     mut suspect: Policies,
 ) -> anyhow::Result<Option<Finding>> {
     if !suspect.is_empty() {
-        let now = stored(metadata).await?;
+        let now = bucket_policies(metadata).await?;
         suspect.retain(|bucket, text| now.get(bucket) == Some(text));
     }
     let names = Vec::from_iter(suspect.into_keys()).join(", ");

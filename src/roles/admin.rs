@@ -35,7 +35,7 @@ pub(super) fn api(context: &WorkerContext<'_>, worker: &Worker) -> Arc<Admin> {
         region: cluster.region.clone(),
         grace_ms: crate::verify::grace_ms(&settings.worker),
         is_live: true,
-        patience: Verifier::PATIENCE,
+        wait_budget: Verifier::DEFAULT_WAIT_BUDGET,
     }));
     let admin = Arc::new(Admin {
         findings: findings::Sources::start(&fragments, &settings.worker),
@@ -45,7 +45,7 @@ pub(super) fn api(context: &WorkerContext<'_>, worker: &Worker) -> Arc<Admin> {
         drives: fragments,
         risk: worker.integrity.risk.clone(),
         marks: worker.integrity.marks.clone(),
-        upkeep: Arc::clone(&worker.upkeep),
+        maintenance_control: Arc::clone(&worker.maintenance_control),
         nodes: nodes.map(|store| {
             Arc::new(NodeSet {
                 metadata: cluster.metadata.clone(),
@@ -53,7 +53,7 @@ pub(super) fn api(context: &WorkerContext<'_>, worker: &Worker) -> Arc<Admin> {
                 cluster: cluster.id,
                 region: cluster.region.clone(),
                 first_region: cluster.first_region.clone(),
-                upkeep: Arc::clone(&worker.upkeep),
+                maintenance_control: Arc::clone(&worker.maintenance_control),
             })
         }),
         links: gateway.links.clone(),
@@ -63,7 +63,7 @@ pub(super) fn api(context: &WorkerContext<'_>, worker: &Worker) -> Arc<Admin> {
             verification: Arc::clone(&verification),
             gateway: gateway.operations.clone(),
             clock: Arc::clone(&cluster.clock),
-            upkeep: Arc::clone(&worker.upkeep),
+            maintenance_control: Arc::clone(&worker.maintenance_control),
         },
         verification,
         master_keys: Arc::clone(&cluster.master_keys),
@@ -83,7 +83,7 @@ pub(super) fn api(context: &WorkerContext<'_>, worker: &Worker) -> Arc<Admin> {
             tables: Default::default(),
         },
     });
-    admin.report_room_to_imports();
+    admin.report_free_space_to_imports();
     admin
 }
 

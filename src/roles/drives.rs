@@ -30,7 +30,7 @@ impl Drives<'_> {
     pub(super) fn store_for_all_regions(self, cluster: &Cluster) -> Arc<dyn FragmentStore> {
         match self {
             Self::Local(node) => node.fragments(),
-            Self::Remote(nodes) => Arc::new(nodes.spooling_in(cluster.region.clone())),
+            Self::Remote(nodes) => Arc::new(nodes.with_spool_in(cluster.region.clone())),
         }
     }
 

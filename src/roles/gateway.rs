@@ -47,10 +47,10 @@ pub(crate) struct Gateway {
     pub(crate) traffic: Arc<TrafficHistory>,
     pub(crate) credentials: Arc<MetadataCredentials>,
     pub(crate) rate_limits: Arc<RateLimitReloader>,
-    rate_reader: JoinHandle<()>,
-    outcome_reader: JoinHandle<()>,
+    rate_limit_task: JoinHandle<()>,
+    outcome_task: JoinHandle<()>,
     pub(super) has_shared_compat: Arc<AtomicBool>,
-    compat_reader: JoinHandle<()>,
+    compat_task: JoinHandle<()>,
     damage_reports: JoinHandle<()>,
 }
 
@@ -111,14 +111,19 @@ impl Gateway {
                 .with_issuers(Arc::clone(&issuers)),
             provider_watch: tokio::spawn(Arc::clone(&issuers).watch(metadata.clone())),
             issuers,
-            outcome_reader: tokio::spawn(cluster.requests.clone().follow_clients(metrics.clone())),
+            outcome_task: tokio::spawn(
+                cluster
+                    .requests
+                    .clone()
+                    .track_client_requests(metrics.clone()),
+            ),
             traffic: TrafficHistory::start(metrics.clone(), Arc::clone(clock)),
             metrics,
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
-            rate_reader: tokio::spawn(Arc::clone(&rate_limits).run()),
+            rate_limit_task: tokio::spawn(Arc::clone(&rate_limits).run()),
             rate_limits,
             has_shared_compat: Arc::clone(&compat.is_on),
-            compat_reader: tokio::spawn(compat.run()),
+            compat_task: tokio::spawn(compat.run()),
             damage_reports: tokio::spawn(DebtWriter::run(damage_reports, metadata.clone())),
         })
     }
@@ -191,9 +196,9 @@ impl Gateway {
     /// Waits for the audit events, commits and clean-ups that requests left behind.
     pub(super) async fn drain(&self) {
         self.audit.close().await;
-        self.rate_reader.abort();
-        self.outcome_reader.abort();
-        self.compat_reader.abort();
+        self.rate_limit_task.abort();
+        self.outcome_task.abort();
+        self.compat_task.abort();
         self.provider_watch.abort();
         if tokio::time::timeout(DRAIN_DEADLINE, self.operations.drain())
             .await
@@ -218,7 +223,7 @@ impl Gateway {
 
 /// Returns a data path with default settings that reports no damage, for probes and offline
 /// commands.
-pub(crate) fn unobserved_blobs(fragments: Arc<dyn FragmentStore>) -> Blobs {
+pub(crate) fn blobs_without_reporting(fragments: Arc<dyn FragmentStore>) -> Blobs {
     Blobs::new(
         fragments,
         Arc::new(Vectorized::new()),

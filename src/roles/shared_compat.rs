@@ -19,7 +19,7 @@ pub(super) struct SharedCompat {
     metadata: Metadata,
     /// The checks that the setting relaxes, as text for the log. `None` if this process sets
     /// `minio_compat` itself.
-    relaxed: Option<String>,
+    relaxed_checks: Option<String>,
 }
 
 impl SharedCompat {
@@ -28,17 +28,17 @@ impl SharedCompat {
         Self {
             is_on: Arc::default(),
             metadata,
-            relaxed: compatible.map(|it| it.relaxed_for_minio().join(" ")),
+            relaxed_checks: compatible.map(|it| it.relaxed_for_minio().join(" ")),
         }
     }
 
     pub(super) async fn read(&self) -> Result<(), MetadataError> {
-        let Some(relaxed) = &self.relaxed else {
+        let Some(relaxed_checks) = &self.relaxed_checks else {
             return Ok(());
         };
         let is_on = minio_compat(&self.metadata).await?;
         match (self.is_on.swap(is_on, Ordering::Relaxed), is_on) {
-            (false, true) => tracing::info!("MinIO compatibility is on: {relaxed}"),
+            (false, true) => tracing::info!("MinIO compatibility is on: {relaxed_checks}"),
             (true, false) => tracing::info!("MinIO compatibility is off"),
             _ => {}
         }

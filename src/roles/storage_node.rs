@@ -100,11 +100,11 @@ impl StorageNode {
     /// Stops monitoring the drives. They are closed when their last user is dropped. Returns an
     /// error if they belong to another database.
     pub(crate) async fn stop(self) -> Result<(), MarkError> {
-        let marked = match self.marker {
+        let marker_result = match self.marker {
             Some(marker) => marker.stop().await,
             None => Ok(()),
         };
         self.watch.stop().await;
-        marked
+        marker_result
     }
 }

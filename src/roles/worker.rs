@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_admin::maintenance::control::{Maintenance, remember_orders};
+use holdfast_admin::maintenance::control::{Maintenance, load_worker_settings};
 use holdfast_admin::storage::drives::{DriveHost, DriveSet, RetireDrives};
 use holdfast_links::workers::{ImportWorker, LinkWorker};
 use holdfast_metadata::cluster::drives::DriveDuty;
@@ -17,9 +17,9 @@ use holdfast_types::FragmentStore;
 use holdfast_workers::recovery::drill::DrillWorker;
 use holdfast_workers::recovery::journal::{JournalDrives, JournalMaintenance, JournalWriter};
 use holdfast_workers::{
-    Census, DrainHandle, Drainer, EventFacts, HistoryCuts, HistoryJobs, Inventory, InventoryReport,
-    InventoryTiming, Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks,
-    MetadataMaintenance, MoveWorker, Notifier, ParityReport, ParitySampler, RebalanceHandle,
+    Census, CommonEventFields, DrainHandle, Drainer, HistoryCuts, HistoryJobs, Inventory,
+    InventoryReport, InventoryTiming, Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives,
+    Marks, MetadataMaintenance, MoveWorker, Notifier, ParityReport, ParitySampler, RebalanceHandle,
     Rebalancer, ReencodeHandle, Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport,
     Sampler, SpreadHandle, Spreader, SweepPolicy, Sweeper, WebhookBoard, WorkerConfig, Workers,
 };
@@ -35,7 +35,7 @@ pub(crate) struct Worker {
     pub(crate) workers: Workers,
     /// Writes the last changes to the PostgreSQL journal at shutdown.
     journal: Option<JournalWriter>,
-    pub(crate) upkeep: Arc<Maintenance>,
+    pub(crate) maintenance_control: Arc<Maintenance>,
     pub(crate) placement: PlacementHandles,
     pub(crate) spread: SpreadHandle,
     pub(crate) integrity: IntegrityHandles,
@@ -88,7 +88,7 @@ impl Worker {
             Leases::in_region(metadata.clone(), this_process(), region.clone())
         };
         let workers = Workers::leased(leases);
-        remember_orders(metadata, &workers.table()).await?;
+        load_worker_settings(metadata, &workers.table()).await?;
         let host = context.drives.start_host(context, &workers);
         for record in metadata.drive_records().await? {
             host.set_draining(record.id, record.duty == DriveDuty::Draining);
@@ -118,7 +118,7 @@ impl Worker {
         start_drills(&workers, context);
         let webhooks = start_webhooks(&workers, context, config);
         let drives = start_drive_set(&workers, context, config, &placement.drain, host);
-        let upkeep = Arc::new(Maintenance {
+        let maintenance_control = Arc::new(Maintenance {
             metadata: metadata.clone(),
             workers: workers.table(),
             repair: placement.repair.clone(),
@@ -131,7 +131,7 @@ impl Worker {
                 .journal()
                 .map(|region| start_journal(&workers, context, config, region)),
             workers,
-            upkeep,
+            maintenance_control,
             placement,
             spread,
             integrity,
@@ -279,7 +279,7 @@ fn start_integrity_workers(
         InventoryTiming::from(config),
     );
     let census = census.with_marks(context.marks.clone());
-    workers.start(census.again_on(repair.changes()));
+    workers.start(census.rerun_on(repair.changes()));
     workers.start(sampler);
     workers.start(parity_sampler);
     workers.start(inventory_worker.with_marks(context.marks.clone()));
@@ -319,7 +319,7 @@ fn start_webhooks(
     config: &WorkerConfig,
 ) -> WebhookBoard {
     let cluster = context.cluster;
-    let facts = EventFacts {
+    let facts = CommonEventFields {
         region: cluster.first_region.clone(),
         owner_id: holdfast_s3::op::OWNER_ID.to_owned(),
     };
@@ -346,7 +346,7 @@ fn start_drive_set(
         metadata: context.cluster.metadata.clone(),
         host,
         workers: workers.clone(),
-        changing: tokio::sync::Mutex::new(()),
+        change_lock: tokio::sync::Mutex::new(()),
     });
     let lost_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(RetireDrives::new(

@@ -16,7 +16,7 @@ use holdfast_types::Layout;
 use super::buckets::ListedBucket;
 use super::database::Database;
 use super::root_key::{ACCESS_KEY, SECRET_KEY, Source};
-use super::{Prepared, Settings};
+use super::{PreparedStore, Settings};
 use crate::config::reachable;
 use crate::minio_server::variables::ROOT_KEY;
 use crate::roles::console::Addresses;
@@ -52,7 +52,7 @@ pub(crate) struct Banner {
 
 impl Banner {
     pub(crate) async fn new(
-        prepared: &Prepared,
+        prepared: &PreparedStore,
         settings: &Settings,
         Addresses { s3, admin }: Addresses,
     ) -> Self {
@@ -244,7 +244,7 @@ impl Banner {
 /// Returns how many online drives uploads need while the server runs, and how many at startup. With
 /// SQLite, each commit is also written to a journal on the drives, which may need more drives than
 /// the object's fragments do.
-async fn needed_drives(prepared: &Prepared, write_quorum: u8) -> (usize, usize) {
+async fn needed_drives(prepared: &PreparedStore, write_quorum: u8) -> (usize, usize) {
     let fragments = usize::from(write_quorum);
     let journal = journal_size::required(&prepared.metadata).await.ok();
     let Some(journal) = journal.filter(|_| prepared.metadata.is_embedded()) else {
@@ -262,7 +262,7 @@ async fn needed_drives(prepared: &Prepared, write_quorum: u8) -> (usize, usize) 
 
 /// Returns the lines about the console. The root sign-in link is printed only to a terminal, so
 /// that it never ends up in a log.
-async fn console_lines(prepared: &Prepared, admin_url: &str) -> Vec<String> {
+async fn console_lines(prepared: &PreparedStore, admin_url: &str) -> Vec<String> {
     let mut lines = vec![format!("{admin_url}{}", holdfast_console::PATH)];
     if std::io::stdout().is_terminal() {
         match sign_in_path(&prepared.metadata, &prepared.root.pair.access_key).await {

@@ -44,7 +44,7 @@ impl StartupChanges {
                 result => return result.map(|()| None),
             }
         }
-        root_key::use_unrecorded(&self.metadata, &self.root).await?;
+        root_key::use_in_memory(&self.metadata, &self.root).await?;
         let task = tokio::spawn(self.commit_when_writable());
         Ok(Some(AbortOnDropHandle::new(task)))
     }

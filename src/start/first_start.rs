@@ -23,7 +23,7 @@ use holdfast_admin_api::{DEFAULT_POLICY, DEFAULT_REGION};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
 pub(crate) use holdfast_storage_node::folders::FoundDrive;
-use holdfast_storage_node::folders::{LastServed, find, identities, refuse_twins};
+use holdfast_storage_node::folders::{LastServed, find, identities, reject_duplicates};
 use holdfast_storage_node::{
     DriveIdentity, IdentityError, StoreConfig, format_drive, read_identity,
 };
@@ -146,13 +146,13 @@ impl FixedSettings {
 
 /// Stores the settings of a new cluster, or returns those of an existing one. Fails if different
 /// settings are requested, or if the database belongs to a single-process store.
-pub(crate) async fn fix_cluster_settings(
+pub(crate) async fn load_or_init_cluster_settings(
     metadata: &Metadata,
     planned: &FixedSettings,
     requested: &RequestedSettings,
 ) -> anyhow::Result<FixedSettings> {
     let text = serde_json::to_string(planned)?;
-    let fixed = metadata.fix_setting(SETTING, &text).await?;
+    let fixed = metadata.init_setting(SETTING, &text).await?;
     let fixed = FixedSettings::parse(&fixed)?;
     if !fixed.has_storage_nodes() {
         bail!(
@@ -204,7 +204,7 @@ pub(crate) fn refuse_lost_database(data: &DataFolder) -> anyhow::Result<()> {
         return Ok(());
     }
     if let Some((path, identity)) = identities(data.root())?.into_iter().next() {
-        return Err(lost_database(data, &path, identity));
+        return Err(lost_database_error(data, &path, identity));
     }
     let marker = data.marker();
     if marker.path().exists() {
@@ -218,7 +218,7 @@ pub(crate) fn refuse_lost_database(data: &DataFolder) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn lost_database(data: &DataFolder, path: &Path, identity: DriveIdentity) -> anyhow::Error {
+fn lost_database_error(data: &DataFolder, path: &Path, identity: DriveIdentity) -> anyhow::Error {
     anyhow::anyhow!(
         "{} is a drive of cluster {}, but {} is missing or empty, and the objects can't be read \
          without it. Put the database back, or restore a backup (`holdfast admin metadata \
@@ -230,7 +230,7 @@ fn lost_database(data: &DataFolder, path: &Path, identity: DriveIdentity) -> any
     )
 }
 
-fn other_database(path: &Path, identity: DriveIdentity) -> anyhow::Error {
+fn other_database_error(path: &Path, identity: DriveIdentity) -> anyhow::Error {
     anyhow::anyhow!(
         "{} is a drive of cluster {}, but the PostgreSQL database has no store: check its URL. If the \
          database was lost, rebuild it from the drives with `holdfast admin metadata recover-backup --to FILE` and \
@@ -242,7 +242,7 @@ fn other_database(path: &Path, identity: DriveIdentity) -> anyhow::Error {
 
 /// Stores the settings of a new store, or returns those of an existing one. Fails if different
 /// settings are requested.
-pub(crate) async fn fix_settings(
+pub(crate) async fn load_or_init_settings(
     metadata: &Metadata,
     data: &DataFolder,
     requested: &RequestedSettings,
@@ -252,14 +252,14 @@ pub(crate) async fn fix_settings(
         None => {
             if let Some((path, identity)) = identities(data.root())?.into_iter().next() {
                 return Err(if metadata.is_embedded() {
-                    lost_database(data, &path, identity)
+                    lost_database_error(data, &path, identity)
                 } else {
-                    other_database(&path, identity)
+                    other_database_error(&path, identity)
                 });
             }
             let text = serde_json::to_string(&plan_store(data.root(), requested)?)?;
             links::replace(data, &folders::listed(requested))?;
-            metadata.fix_setting(SETTING, &text).await?
+            metadata.init_setting(SETTING, &text).await?
         }
     };
     let fixed = FixedSettings::parse(&fixed)?;
@@ -271,7 +271,7 @@ pub(crate) async fn fix_settings(
     }
     refuse_changes(&fixed, requested, data.root())?;
     if metadata.drives().await?.is_empty() {
-        confirm_folders(data, &fixed, requested)?;
+        recheck_folders(data, &fixed, requested)?;
     }
     if let Some(region) = &requested.region_variable
         && *region != fixed.region
@@ -288,7 +288,7 @@ pub(crate) async fn fix_settings(
 /// Checks the folders just before they are formatted. After an interrupted first start, disks may
 /// have been unmounted, and the list of `--drive` folders may have been changed or omitted. If it
 /// was omitted, the symbolic links in `DATA/drives` show which folders were meant.
-fn confirm_folders(
+fn recheck_folders(
     data: &DataFolder,
     fixed: &FixedSettings,
     requested: &RequestedSettings,
@@ -382,15 +382,15 @@ pub(super) async fn drives(
     }
     let mut folders = links::targets(data);
     if folders.is_empty() {
-        folders = folders::numbered(data.root(), fixed.drives);
+        folders = folders::numbered_folders(data.root(), fixed.drives);
     }
     let formatted = folders
         .iter()
         .map(|folder| format_or_reuse(folder, fixed.cluster))
         .collect::<anyhow::Result<Vec<FoundDrive>>>()?;
-    refuse_twins(&formatted)?;
+    reject_duplicates(&formatted)?;
     record(metadata, fixed, &formatted).await?;
-    original::remember(metadata, data.root()).await?;
+    original::record_data_folder(metadata, data.root()).await?;
     Ok((formatted, DriveChanges::default()))
 }
 
@@ -447,7 +447,7 @@ impl DriveChanges {
         if !self.moved.is_empty() {
             metadata.upsert_drives(self.moved.clone()).await?;
         }
-        original::remember(metadata, data_folder).await
+        original::record_data_folder(metadata, data_folder).await
     }
 }
 
@@ -467,7 +467,7 @@ fn moved_drives(known: Vec<Drive>, found: &[FoundDrive]) -> Vec<Drive> {
 }
 
 /// Returns the settings and drives of a store whose first start has finished. Creates nothing.
-pub(crate) async fn finished(
+pub(crate) async fn load_existing_store(
     metadata: &Metadata,
     data: &DataFolder,
 ) -> anyhow::Result<(FixedSettings, Vec<FoundDrive>)> {

@@ -65,7 +65,7 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
     };
     let default_region = Region::parse(DEFAULT_REGION).context("the default region")?;
     let mut metadata = open(default_region.clone()).await?;
-    let (fixed, drives) = first_start::finished(&metadata, &data).await?;
+    let (fixed, drives) = first_start::load_existing_store(&metadata, &data).await?;
     if fixed.region != default_region {
         metadata.close().await;
         metadata = open(fixed.region.clone()).await?;

@@ -81,7 +81,7 @@ pub(crate) async fn start(
         rebase_bytes: JournalConfig::REBASE_BYTES,
         check_every: JournalConfig::CHECK_EVERY,
     };
-    match metadata.keep_journal(config).await {
+    match metadata.start_journal(config).await {
         Ok(()) => Ok(()),
         Err(reason) => bail!("can't keep the metadata's journal on the drives: {reason}"),
     }
@@ -217,7 +217,7 @@ mod tests {
             drives: 2,
         };
         let text = serde_json::to_string(&fixed).unwrap();
-        metadata.fix_setting(SETTING, &text).await.unwrap();
+        metadata.init_setting(SETTING, &text).await.unwrap();
         metadata.close().await;
         let found = read_only_file_stores(&data, FileStoreFolder::Metadata)
             .await

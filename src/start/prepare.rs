@@ -26,7 +26,7 @@ use crate::minio_server::variables::master_key_of;
 use crate::start::drives::{folders, links, open};
 
 /// An opened and validated store, ready to be served.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedStore {
     pub(crate) data: DataFolder,
     pub(crate) metadata: Metadata,
     pub(crate) database: Database,
@@ -50,7 +50,7 @@ pub(crate) struct Prepared {
 pub(crate) async fn prepare(
     settings: &Settings,
     environment_key: Option<KeyPair>,
-) -> anyhow::Result<Prepared> {
+) -> anyhow::Result<PreparedStore> {
     let clock: Arc<dyn Clock> = Arc::new(MachineClock::default());
     let data = DataFolder::lock(&settings.data)?;
     let database = Database::resolve(&data, settings.metadata_url.clone())?;
@@ -79,7 +79,7 @@ pub(crate) async fn prepare(
     config.postgres_connections = settings.metadata_connections;
     config.reserve_bytes = METADATA_RESERVE;
     let mut metadata = open_metadata(&config, region.clone(), &clock, &database).await?;
-    let fixed = first_start::fix_settings(&metadata, &data, &settings.requested).await?;
+    let fixed = first_start::load_or_init_settings(&metadata, &data, &settings.requested).await?;
     if fixed.region != region {
         // The region is stored in the metadata but must be given when opening it, so reopen.
         metadata.close().await;
@@ -117,7 +117,7 @@ pub(crate) async fn prepare(
     marker
         .write(fixed.cluster, !metadata.is_embedded())
         .with_context(|| format!("can't write {}", marker.path().display()))?;
-    Ok(Prepared {
+    Ok(PreparedStore {
         data,
         metadata,
         database,
@@ -155,14 +155,14 @@ async fn master_keys(
         cluster: fixed.cluster,
         file: data.master_keys(),
         drives: drives.to_vec(),
-        strangers: present,
+        unrecorded_drives: present,
         server_folders: folders.map(|it| folders::real_path(it)).collect(),
     };
     let derived = settings.minio_kms_key.as_ref().map(master_key_of);
     let keys = MasterKeys::open(locations, derived, metadata, clock).await?;
     if settings.s3.encrypts_all
         && matches!(
-            keys.keyring().wrapping_objects(),
+            keys.keyring().wrapping_key_for_objects(),
             Err(NoWrappingKey::Reserved(_))
         )
     {

@@ -97,11 +97,11 @@ fn raise_trim_threshold() {
 
 /// The limits of a listener of this process.
 pub(crate) fn limits() -> Limits {
-    limits_of_part(1)
+    limits_per_server(1)
 }
 
 /// Returns the limits for one of `parts` servers that share the process's files and memory equally.
-pub(crate) fn limits_of_part(parts: u64) -> Limits {
+pub(crate) fn limits_per_server(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     Limits::for_process(files / parts, memory::available_bytes() / parts)
 }
@@ -113,7 +113,7 @@ pub(crate) fn node_limits(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let memory_bytes = memory::available_bytes() / parts;
     let counted_bytes = memory_bytes.max((4 * memory_bytes).min(2 << 30));
-    let own = limits_of_part(parts);
+    let own = limits_per_server(parts);
     Limits {
         buffer_bytes: own.buffer_bytes,
         max_kept_buffers: own.max_kept_buffers,

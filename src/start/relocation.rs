@@ -19,7 +19,7 @@ use holdfast_admin::storage::journal_size;
 use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::cluster::StorageNode;
 use holdfast_metadata::recovery::journal::{
-    self as drives_journal, JournalState, Permission, newest_epoch, notices_needed,
+    self as drives_journal, JournalState, Permission, newest_epoch, notice_quorum,
 };
 use holdfast_metadata::recovery::transfer::{self, Copied, Left, Rows, Transfer};
 use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
@@ -44,7 +44,7 @@ pub(crate) enum Step {
     /// The journal on the drives is marked as ended, except on the listed drives.
     JournalEnded(Vec<String>),
     /// The drives have the metadata's journal again.
-    JournalBegun,
+    JournalStarted,
     /// The old database was moved aside under this name.
     SetAside(String),
 }
@@ -111,9 +111,9 @@ impl Relocation<'_> {
                 store.start(&target, self.data).await?;
                 store
             }
-            false => self.copy_out(&target).await?,
+            false => self.copy_to_postgres(&target).await?,
         };
-        target.admit_copy().await?;
+        target.activate_copy().await?;
         store.end_journal(&target, self.on_step).await?;
         let database = self.data.database();
         let left = tokio::task::spawn_blocking(move || set_database_aside(&database));
@@ -129,10 +129,10 @@ impl Relocation<'_> {
     }
 
     /// Moves the metadata out of PostgreSQL, back into the data folder.
-    pub(crate) async fn to_data(&self) -> anyhow::Result<()> {
+    pub(crate) async fn to_data_folder(&self) -> anyhow::Result<()> {
         self.data.create_database_folder()?;
         let moved = match self.is_in_postgres()? {
-            true => Some(self.copy_in().await?),
+            true => Some(self.copy_to_embedded().await?),
             false => None,
         };
         let metadata = self.open_embedded().await?;
@@ -141,7 +141,7 @@ impl Relocation<'_> {
             None => StoppedStore::open(&metadata, self.data).await?,
         };
         store.start(&metadata, self.data).await?;
-        (self.on_step)(Step::JournalBegun)?;
+        (self.on_step)(Step::JournalStarted)?;
         let epoch = metadata.epoch().await?;
         let setting = metadata.setting(SETTING).await?.unwrap_or_default();
         metadata.close().await;
@@ -180,16 +180,16 @@ impl Relocation<'_> {
     /// Opens the embedded database after updating it from the journal on the drives, as every start
     /// does.
     async fn open_embedded(&self) -> anyhow::Result<Metadata> {
-        journal::restore(self.data, Permission::Careful).await?;
+        journal::restore(self.data, Permission::LosslessOnly).await?;
         first_start::refuse_lost_database(self.data)?;
         open(&Database::Embedded(self.data.database())).await
     }
 
     /// Copies the embedded database into PostgreSQL and switches to the copy.
-    async fn copy_out(&self, target: &Metadata) -> anyhow::Result<StoppedStore> {
+    async fn copy_to_postgres(&self, target: &Metadata) -> anyhow::Result<StoppedStore> {
         let from = self.open_embedded().await?;
         let store = StoppedStore::open(&from, self.data).await?;
-        store.refuse_too_few()?;
+        store.require_journal_quorum()?;
         store.start(&from, self.data).await?;
         let transfer = self.transfer(&store).await?;
         let copied = transfer::into_postgres(&from, self.url.secret(), &transfer).await?;
@@ -200,7 +200,7 @@ impl Relocation<'_> {
     }
 
     /// Copies the PostgreSQL database into the embedded one and switches to the copy.
-    async fn copy_in(&self) -> anyhow::Result<StoppedStore> {
+    async fn copy_to_embedded(&self) -> anyhow::Result<StoppedStore> {
         let (from, database_lock) = self.open_postgres().await?;
         if FixedSettings::load(&from)
             .await?
@@ -212,9 +212,9 @@ impl Relocation<'_> {
             );
         }
         let store = StoppedStore::open(&from, self.data).await?;
-        store.refuse_too_few()?;
+        store.require_journal_quorum()?;
         store.start(&from, self.data).await?;
-        from.admit_copy().await?;
+        from.activate_copy().await?;
         let transfer = self.transfer(&store).await?;
         let copied = transfer::into_sqlite(&from, &self.data.database(), &transfer).await?;
         self.switch_database(&store, copied, false)?;
@@ -225,10 +225,10 @@ impl Relocation<'_> {
 
     async fn transfer(&self, store: &StoppedStore) -> anyhow::Result<Transfer> {
         let file_stores = store.drives.file_stores(FileStoreFolder::Metadata);
-        let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&file_stores)).await?;
+        let drives_epoch = tokio::task::spawn_blocking(move || newest_epoch(&file_stores)).await?;
         Ok(Transfer {
             cluster: store.fixed.cluster,
-            on_drives,
+            drives_epoch,
             rows: self.rows.clone(),
         })
     }
@@ -262,7 +262,7 @@ pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Res
              repeat `holdfast admin metadata move`"
         );
     }
-    metadata.admit_copy().await?;
+    metadata.activate_copy().await?;
     Ok(())
 }
 
@@ -316,7 +316,7 @@ impl StoppedStore {
         let size = journal_size::required(metadata).await?;
         let file_stores = drives.file_stores(FileStoreFolder::Metadata);
         let journal_quorum =
-            tokio::task::spawn_blocking(move || notices_needed(&size, &file_stores));
+            tokio::task::spawn_blocking(move || notice_quorum(&size, &file_stores));
         Ok(Self {
             fixed,
             found,
@@ -345,7 +345,7 @@ impl StoppedStore {
 
     /// Fails if too few drives are online to record the move in the journal. Otherwise a later
     /// start could find only drives that missed it, and restore outdated metadata from them.
-    fn refuse_too_few(&self) -> anyhow::Result<()> {
+    fn require_journal_quorum(&self) -> anyhow::Result<()> {
         let file_stores = self.drives.file_stores(FileStoreFolder::Metadata);
         let writable = file_stores
             .iter()
@@ -399,7 +399,9 @@ impl StoppedStore {
             zone: node.zone,
             added_ms: SystemClock.now_ms(),
         };
-        target.hand_to_node(node.clone(), drives, settings).await?;
+        target
+            .assign_drives_to_node(node.clone(), drives, settings)
+            .await?;
         Ok(NewCluster::new(self.fixed.region.clone(), node, &self.found).await)
     }
 }

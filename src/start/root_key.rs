@@ -25,7 +25,7 @@ use holdfast_runtime::durable::NewFile;
 use holdfast_runtime::read_text;
 use holdfast_types::ClusterId;
 
-use super::{Prepared, Settings, first_start, root_key_file};
+use super::{PreparedStore, Settings, first_start, root_key_file};
 use crate::config::environment_file::assignments;
 use crate::minio_server::variables::ROOT_KEY;
 use crate::start::drives::folders;
@@ -36,10 +36,10 @@ pub(crate) const ACCESS_KEY: &str = "HOLDFAST_ACCESS_KEY";
 pub(crate) const SECRET_KEY: &str = "HOLDFAST_SECRET_KEY";
 
 /// If set to 1, lets a cluster process make a former root key the current one again.
-const REVIVE: &str = "HOLDFAST_REVIVE_ROOT_KEY";
+const REVIVE_VARIABLE: &str = "HOLDFAST_REVIVE_ROOT_KEY";
 
 /// The variable in which `root-key.env` names the store that its key belongs to.
-const STORE: &str = "HOLDFAST_STORE";
+const STORE_VARIABLE: &str = "HOLDFAST_STORE";
 
 /// Where the root key came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,12 +85,12 @@ fn from_variables(
 /// has loaded another store's `root-key.env`. Without this check, that key would replace this
 /// store's root key.
 pub(crate) fn environment_key_is_for(cluster: ClusterId) -> bool {
-    let store = std::env::var(STORE).unwrap_or_default();
+    let store = std::env::var(STORE_VARIABLE).unwrap_or_default();
     let is_for_this_store = store.is_empty() || store == cluster.to_string();
     if !is_for_this_store {
         tracing::warn!(
-            "{ACCESS_KEY} is the root key of another store ({STORE} says {store}) and is ignored: \
-             this store is {cluster}. To use that key here, unset {STORE}"
+            "{ACCESS_KEY} is the root key of another store ({STORE_VARIABLE} says {store}) and is ignored: \
+             this store is {cluster}. To use that key here, unset {STORE_VARIABLE}"
         );
     }
     is_for_this_store
@@ -115,7 +115,7 @@ pub(crate) fn check_key_location(settings: &Settings) -> anyhow::Result<()> {
 
 /// Returns a warning for `holdfast admin status` if the key file is on the same disk as a drive.
 /// The file is not removed automatically, because scripts may read it.
-pub(crate) fn finding(prepared: &Prepared, settings: &Settings) -> Option<Finding> {
+pub(crate) fn finding(prepared: &PreparedStore, settings: &Settings) -> Option<Finding> {
     let (Source::Existing(file) | Source::Created(file)) = &prepared.root.source else {
         return None;
     };
@@ -176,7 +176,7 @@ pub(super) async fn record(metadata: &Metadata, root: &AccessKey) -> Result<(), 
 
 /// Like [`record`], but only in memory, for when the store is read-only. The operator needs a
 /// working root key then, to replace the lost drives.
-pub(super) async fn use_unrecorded(
+pub(super) async fn use_in_memory(
     metadata: &Metadata,
     root: &AccessKey,
 ) -> Result<(), MetadataError> {
@@ -198,13 +198,13 @@ pub(crate) async fn record_in_cluster(
 ) -> Result<(), MetadataError> {
     let key = row(root, now_ms);
     metadata.use_root_key(key.clone());
-    let may_revive = std::env::var(REVIVE).is_ok_and(|value| value == "1");
+    let may_revive = std::env::var(REVIVE_VARIABLE).is_ok_and(|value| value == "1");
     if !is_recorded(metadata, &key).await? && !metadata.set_root_key(key, may_revive).await? {
         tracing::error!(
             access_key = root.access_key,
             "{ACCESS_KEY} and {SECRET_KEY} hold a former root key, which stays invalid: give this \
              process the current one. To return to the former key, start this process once with \
-             {REVIVE}=1"
+             {REVIVE_VARIABLE}=1"
         );
     }
     Ok(())
@@ -319,7 +319,7 @@ fn text(pair: &KeyPair, cluster: ClusterId) -> String {
          # Load it into a shell with `. THIS-FILE`. To change it, see \"The root key\" in install.md.\n\
          export {ACCESS_KEY}='{access_key}'\n\
          export {SECRET_KEY}='{secret_key}'\n\
-         export {STORE}='{cluster}'\n\
+         export {STORE_VARIABLE}='{cluster}'\n\
          export AWS_ACCESS_KEY_ID=\"${ACCESS_KEY}\"\n\
          export AWS_SECRET_ACCESS_KEY=\"${SECRET_KEY}\"\n"
     )

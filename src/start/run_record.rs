@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use holdfast_types::{Clock as _, SystemClock};
 
-const COUNTED_MS: u64 = 3_600_000;
+const RESTART_WINDOW_MS: u64 = 3_600_000;
 
 /// Dropping it records a clean stop, except during a panic.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl RunRecord {
             tracing::warn!("the previous process in this data folder did not stop cleanly");
             let earlier = String::from_utf8_lossy(&earlier);
             let times = earlier.lines().filter_map(|it| it.parse::<u64>().ok());
-            restarts.extend(times.filter(|it| it.abs_diff(now_ms) < COUNTED_MS));
+            restarts.extend(times.filter(|it| it.abs_diff(now_ms) < RESTART_WINDOW_MS));
             restarts.push(now_ms);
         }
         let lines = Vec::from_iter(restarts.iter().map(u64::to_string));
@@ -68,7 +68,7 @@ mod tests {
         drop(RunRecord::begin(data.path()));
         assert_eq!(crash(), 0);
         let now_ms = SystemClock.now_ms();
-        let earlier = format!("{}\ntorn\n{now_ms}", now_ms - 2 * COUNTED_MS);
+        let earlier = format!("{}\ntorn\n{now_ms}", now_ms - 2 * RESTART_WINDOW_MS);
         fs::write(data.path().join("running"), earlier).unwrap();
         assert_eq!(crash(), 2);
     }

@@ -212,7 +212,7 @@ impl Settings {
             restore: if args.restore_from_drives {
                 Permission::RestoreFromDrives
             } else {
-                Permission::Careful
+                Permission::LosslessOnly
             },
             buckets: super::buckets::names(&args.bucket, &config.cluster.buckets)?,
             bucket_policies: BTreeMap::new(),

@@ -40,18 +40,18 @@ struct Signals {
     terminate: Signal,
 }
 
-struct Received {
+struct ReceivedSignal {
     name: &'static str,
     number: i32,
 }
 
 impl Signals {
-    async fn next(&mut self) -> Received {
+    async fn next(&mut self) -> ReceivedSignal {
         let (name, kind) = tokio::select! {
             _ = self.interrupt.recv() => ("SIGINT", SignalKind::interrupt()),
             _ = self.terminate.recv() => ("SIGTERM", SignalKind::terminate()),
         };
-        Received {
+        ReceivedSignal {
             name,
             number: kind.as_raw_value(),
         }

@@ -117,7 +117,7 @@ pub trait Volume: Send + Sync + 'static {
     ///
     /// # Errors
     /// `NotFound`, or another I/O error.
-    fn stamp(&self, path: &str) -> io::Result<Stamp>;
+    fn stamp(&self, path: &str) -> io::Result<FileStamp>;
 
     /// Returns whether writes to this volume should be arranged to save seeks. Never blocks.
     fn is_hard_disk(&self) -> bool {
@@ -210,7 +210,7 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Evicts the file's clean cached pages, so that they are read from the device again. Only a
     /// hint.
-    fn forget_cache(&self);
+    fn evict_cache(&self);
 }
 
 fn read_joined(
@@ -289,7 +289,7 @@ impl VolumeSpace {
 
 /// A file's identity, which distinguishes it from a replacement at the same path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stamp {
+pub struct FileStamp {
     /// The file system's device number.
     pub device: u64,
     /// The inode number.

@@ -46,7 +46,7 @@ use holdfast_types::{
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::counters::{Counters, DriveStats};
-use crate::disk::{Cache, Disk, PAGE, Stamp, VolumeSpace};
+use crate::disk::{Cache, Disk, FileStamp, PAGE, VolumeSpace};
 use crate::failure::Failure;
 use crate::identity::{self, IDENTITY};
 use crate::scrub::ScrubProgress;
@@ -93,7 +93,7 @@ pub(crate) struct Core {
     counters: Arc<Counters>,
     config: StoreConfig,
     /// The identity file's stamp at the time it was verified.
-    stamp: Stamp,
+    stamp: FileStamp,
     free_bytes: AtomicU64,
     /// The inodes left for fragments. Like `free_bytes`, this is the last measurement minus an
     /// estimate for each write since.
@@ -245,10 +245,10 @@ impl Core {
                 return self.health.check_writable();
             }
         }
-        let taken = |free: u64| Some(free.saturating_sub(len));
+        let subtract_len = |free: u64| Some(free.saturating_sub(len));
         let _ = self
             .free_bytes
-            .try_update(Ordering::Relaxed, Ordering::Relaxed, taken);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, subtract_len);
         Ok(())
     }
 
@@ -264,7 +264,7 @@ impl Core {
     }
 
     /// Returns `wanted`, or `Cache::Use` if direct I/O is disabled.
-    pub(crate) const fn allowed(&self, wanted: Cache) -> Cache {
+    pub(crate) const fn effective_cache(&self, wanted: Cache) -> Cache {
         if self.config.direct_io {
             wanted
         } else {
@@ -344,7 +344,7 @@ impl Core {
 }
 
 /// An open drive and its log. Dropping it stops the log thread.
-struct Running {
+struct OpenDrive {
     core: Arc<Core>,
     log: Log,
 }
@@ -369,7 +369,7 @@ pub(crate) struct LocalDrive {
     counters: Arc<Counters>,
     lanes: Lanes,
     short_reads: Arc<ShortReads>,
-    running: RwLock<Option<Arc<Running>>>,
+    running: RwLock<Option<Arc<OpenDrive>>>,
     space: Mutex<VolumeSpace>,
     scrub: Mutex<ScrubProgress>,
     /// An operator has requested a scrub cycle that has not begun yet.
@@ -451,11 +451,11 @@ impl LocalDrive {
         }
     }
 
-    fn running(&self) -> Option<Arc<Running>> {
+    fn running(&self) -> Option<Arc<OpenDrive>> {
         self.running.read().clone()
     }
 
-    fn set_running(&self, running: Option<Arc<Running>>) {
+    fn set_running(&self, running: Option<Arc<OpenDrive>>) {
         *self.running.write() = running;
     }
 
@@ -569,7 +569,7 @@ impl LocalDrive {
     fn open_for(
         &self,
         check: impl FnOnce(&Health) -> Result<(), StoreError>,
-    ) -> Result<Arc<Running>, StoreError> {
+    ) -> Result<Arc<OpenDrive>, StoreError> {
         check(&self.health)?;
         self.running().ok_or_else(|| StoreError::Unavailable {
             drive: self.config.id,
@@ -621,7 +621,7 @@ impl LocalDrive {
         let is_packed = header.len() <= self.store.packed_bytes;
         let held = self
             .lanes
-            .hold(&self.health, held_bytes(&header, is_packed))?;
+            .hold(&self.health, pending_bytes(&header, is_packed))?;
         let reservation = core
             .index
             .reserve(&header.id)
@@ -655,10 +655,17 @@ impl LocalDrive {
         let read = move |core: &Core, header: &FragmentHeader| {
             let blocks = match large::find(core, &header.id)? {
                 None => return Err(core.not_found(&header.id)),
-                Some(Slot::File) => large::read(core, header, first, count, core.allowed(cache))?,
-                Some(Slot::Packed(packed)) => {
-                    small::read(core, header, packed, first, count, core.allowed(cache))?
+                Some(Slot::File) => {
+                    large::read(core, header, first, count, core.effective_cache(cache))?
                 }
+                Some(Slot::Packed(packed)) => small::read(
+                    core,
+                    header,
+                    packed,
+                    first,
+                    count,
+                    core.effective_cache(cache),
+                )?,
             };
             core.health.record_good_read();
             Ok(ReadBlocks { blocks })
@@ -790,7 +797,7 @@ impl Drop for LocalDrive {
             core.retire();
         } else if !core.health.calls().is_unresponsive() {
             drop(core);
-            let _in_time = closed.recv_timeout(outstanding::LIMIT);
+            let _in_time = closed.recv_timeout(outstanding::CALL_TIMEOUT);
         }
     }
 }
@@ -798,7 +805,7 @@ impl Drop for LocalDrive {
 /// Returns how many bytes of a fragment are in memory while it is written: all of a small fragment,
 /// or the current and next block of a large one. Further blocks that a large fragment's writer
 /// collects are limited separately, in `large::batch`.
-fn held_bytes(header: &FragmentHeader, is_packed: bool) -> u64 {
+fn pending_bytes(header: &FragmentHeader, is_packed: bool) -> u64 {
     if is_packed {
         header.len()
     } else {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 /// After this time, each job that has not started gets its own thread.
-const SHARED_FOR: Duration = Duration::from_millis(10);
+const SHARED_THREAD_TIME: Duration = Duration::from_millis(10);
 
 /// Returns the results of the jobs that finished within `limit`, in any order. No job starts after
 /// this future has completed or been dropped.
@@ -29,7 +29,7 @@ where
         })
     };
     let mut first = start_thread();
-    let is_running = timeout(SHARED_FOR, &mut first).await.is_err();
+    let is_running = timeout(SHARED_THREAD_TIME, &mut first).await.is_err();
     let waiting = queue.lock().len();
     let mut threads: Vec<_> = (0..waiting).map(|_| start_thread()).collect();
     threads.extend(is_running.then_some(first));

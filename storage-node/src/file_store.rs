@@ -25,11 +25,11 @@ use crate::disk::{Cache, Disk, DiskFile, RealDisk, Volume};
 use crate::drive::{Core, LocalDrive};
 use crate::failure::{Context, Failure, Op};
 use crate::identity::{self, DriveIdentity, IdentityError};
-use crate::staged::{PublishError, Staged};
+use crate::staged::{PublishError, StagedFile};
 use crate::timeouts;
 use crate::zero_fill::ZeroFill;
 pub use files::AsyncFileStore;
-use limited::{LimitedRead, with_timeout};
+use limited::{TimeoutReader, with_timeout};
 
 /// The folders of a drive's file store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ struct NewFile {
 }
 
 enum State {
-    Staged(Staged),
+    StagedFile(StagedFile),
     Published(Arc<dyn DiskFile>, ZeroFill),
     /// A write or sync failed, so the contents are unknown.
     Broken,
@@ -99,7 +99,7 @@ impl DriveFileStore {
     }
 
     /// Like [`FileStore::list`], but for a caller with its own timeout, which saves a thread.
-    pub(crate) fn list_without_limit(&self) -> io::Result<Vec<String>> {
+    pub(crate) fn list_without_timeout(&self) -> io::Result<Vec<String>> {
         let core = self.drive.core_to_read().map_err(unavailable)?;
         list(&*core.tree().volume, self.folder).map_err(|failure| core.fail_io(failure))
     }
@@ -130,7 +130,7 @@ impl FileStore for DriveFileStore {
     fn list(&self) -> io::Result<Vec<String>> {
         let file_store = Self::new(Arc::clone(&self.drive), self.folder);
         with_timeout(&self.drive.location(), move || {
-            file_store.list_without_limit()
+            file_store.list_without_timeout()
         })
     }
 
@@ -149,20 +149,20 @@ impl FileStore for DriveFileStore {
                 path,
             })
         })?;
-        Ok(Box::new(LimitedRead::new(file, location)))
+        Ok(Box::new(TimeoutReader::new(file, location)))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         let core = self.drive.core_to_write().map_err(unavailable)?;
         let staged = {
             let _guard = core.enter_io()?;
-            Staged::create(core.tree(), self.folder.name())
+            StagedFile::create(core.tree(), self.folder.name())
                 .map_err(|failure| core.fail_io(failure))?
         };
         Ok(Box::new(NewFile {
             core,
             folder: self.folder,
-            state: State::Staged(staged),
+            state: State::StagedFile(staged),
             path: self.folder.name().to_owned(),
             len: 0,
         }))
@@ -187,7 +187,7 @@ impl ReadOnlyFileStore {
     pub fn at(path: &Path, folder: FileStoreFolder) -> Result<Self, IdentityError> {
         let disk = RealDisk::new(path);
         let location = disk.location();
-        timeouts::within_limit(&location, move || Self::on(&disk, folder))
+        timeouts::run_with_timeout(&location, move || Self::on(&disk, folder))
             .unwrap_or_else(|source| Err(IdentityError::Io { location, source }))
     }
 
@@ -286,7 +286,7 @@ impl FileStore for ReadOnlyFileStore {
                 path,
             })
         })?;
-        Ok(Box::new(LimitedRead::new(file, self.location.clone())))
+        Ok(Box::new(TimeoutReader::new(file, self.location.clone())))
     }
 
     fn create(&self) -> io::Result<Box<dyn FileWriter>> {
@@ -318,11 +318,11 @@ impl FileWriter for NewFile {
         let (core, path, len) = (Arc::clone(&self.core), self.path.clone(), self.len);
         let is_journal = self.folder == FileStoreFolder::Metadata;
         self.step(&core, |state| match state {
-            State::Staged(staged) => staged.write(bytes, len),
+            State::StagedFile(staged) => staged.write(bytes, len),
             State::Published(file, zeros) => {
                 // Bypass the page cache: appended bytes are not read soon, and a direct write with
                 // its sync takes a third less CPU time.
-                let cache = core.allowed(Cache::Bypass);
+                let cache = core.effective_cache(Cache::Bypass);
                 let written = file.write_pieces(&[Bytes::copy_from_slice(bytes)], len, cache);
                 written.during(Op::Write, &path)?;
                 if is_journal {
@@ -340,7 +340,7 @@ impl FileWriter for NewFile {
     fn sync(&mut self) -> io::Result<()> {
         let (core, path) = (Arc::clone(&self.core), self.path.clone());
         self.step(&core, |state| match state {
-            State::Staged(staged) => staged.sync(),
+            State::StagedFile(staged) => staged.sync(),
             State::Published(file, _) => core.tree().sync_file(&**file, &path),
             State::Broken => Err(broken(&path)),
         })
@@ -350,7 +350,7 @@ impl FileWriter for NewFile {
         let target = path(self.folder, name)?;
         let core = Arc::clone(&self.core);
         let _guard = core.enter_io()?;
-        let State::Staged(staged) = std::mem::replace(&mut self.state, State::Broken) else {
+        let State::StagedFile(staged) = std::mem::replace(&mut self.state, State::Broken) else {
             return Err(to_io_error(broken(&self.path)));
         };
         match staged.publish(self.folder.name(), name) {
@@ -387,7 +387,7 @@ impl Drop for NewFile {
         // async worker threads.
         let state = std::mem::replace(&mut self.state, State::Broken);
         let may_hang = match state {
-            State::Staged(_) => self.core.has_slow_call(),
+            State::StagedFile(_) => self.core.has_slow_call(),
             State::Published(..) => true,
             State::Broken => false,
         };

@@ -19,11 +19,11 @@ use std::path::{Path, PathBuf};
 
 use holdfast_types::DriveId;
 
-use crate::timeouts::within_limit;
+use crate::timeouts::run_with_timeout;
 
 pub use disks::{DiskId, disk_of};
 pub use file_systems::FileSystems;
-pub use find::{FindError, LastServed, find, identities, refuse_twins};
+pub use find::{FindError, LastServed, find, identities, reject_duplicates};
 pub use locator::DriveLocator;
 pub use new_drive::{NewDrive, NewDriveError};
 
@@ -47,7 +47,7 @@ pub fn look<T: Send + 'static>(
     root: &Path,
     access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    within_limit(&root.display().to_string(), access)
+    run_with_timeout(&root.display().to_string(), access)
 }
 
 /// Returns the paths in a folder, or an empty list if it can't be listed.

@@ -26,7 +26,7 @@ use crate::counters::Counters;
 use crate::disk::{Cache, Disk, RealDisk, Volume};
 use crate::drive::{FRAGMENTS, SEGMENTS};
 use crate::failure::{Context, Failure, Op};
-use crate::staged::{PublishError, STAGING, Staged, Tree};
+use crate::staged::{PublishError, STAGING, StagedFile, Tree};
 use crate::timeouts;
 
 /// The identity file's name.
@@ -190,7 +190,7 @@ pub fn read_identity(path: &Path) -> Result<DriveIdentity, IdentityError> {
         let location = location.clone();
         move || read_from(&*attach(&disk, &location)?, &location)
     };
-    timeouts::within_limit(&location, read)
+    timeouts::run_with_timeout(&location, read)
         .unwrap_or_else(|source| Err(IdentityError::Io { location, source }))
 }
 
@@ -213,7 +213,7 @@ fn format_volume(
     for leftover in tree.volume.list(STAGING).map_err(io)? {
         tree.remove(STAGING, &leftover).map_err(failed)?;
     }
-    let staged = Staged::create(&tree, IDENTITY).map_err(failed)?;
+    let staged = StagedFile::create(&tree, IDENTITY).map_err(failed)?;
     staged
         .write(encode(identity).as_bytes(), 0)
         .map_err(failed)?;
@@ -301,7 +301,7 @@ pub(crate) fn read_from(
 pub(crate) fn probe(volume: &dyn Volume, cache: Cache) -> Result<(), Failure> {
     let file = volume.open(IDENTITY).during(Op::Open, IDENTITY)?;
     if cache == Cache::Bypass {
-        file.forget_cache();
+        file.evict_cache();
     }
     let read = file.read_at(&mut [0], 0);
     read.map(drop).during(Op::Read, IDENTITY)

@@ -118,11 +118,11 @@ impl MarkStore for LocalMarks {
 }
 
 fn read(file_store: &DriveFileStore) -> io::Result<Option<Mark>> {
-    Ok(newest(&file_store.list_without_limit()?))
+    Ok(newest(&file_store.list_without_timeout()?))
 }
 
 fn advance(file_store: &DriveFileStore, from: Option<Mark>, to: Mark) -> io::Result<()> {
-    let names = file_store.list_without_limit()?;
+    let names = file_store.list_without_timeout()?;
     if newest(&names) != from || from.is_some_and(|from| from.counter >= to.counter) {
         return Err(io::Error::other("the drive's mark has changed"));
     }

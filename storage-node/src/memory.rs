@@ -359,8 +359,8 @@ impl MemoryDrive {
 
 impl Fragment {
     fn block(&self, number: u64) -> Option<Bytes> {
-        let is_good = !self.bad.contains(&number);
-        is_good.then(|| self.blocks.get(number as usize).cloned())?
+        let is_intact = !self.bad.contains(&number);
+        is_intact.then(|| self.blocks.get(number as usize).cloned())?
     }
 }
 
@@ -381,16 +381,16 @@ struct MemoryWriter {
 }
 
 /// A guard that counts a block as being written.
-struct Held<'a>(&'a AtomicUsize);
+struct BlockGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Held<'a> {
+impl<'a> BlockGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::SeqCst);
         Self(count)
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for BlockGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -403,7 +403,7 @@ impl FragmentWriter for MemoryWriter {
         if let Err(error) = check_block(&self.header, number, &block) {
             return self.store.refuse(error);
         }
-        let _held = Held::new(&self.store.shared.held_blocks);
+        let _held = BlockGuard::new(&self.store.shared.held_blocks);
         self.store.reach(self.drive, Call::Write(number)).await?;
         self.store.open(self.drive, online, |_| Ok(()))?;
         // Copy the block as a real drive would, so that the caller's buffer is released.

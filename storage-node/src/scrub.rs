@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::drive::LocalDrive;
 use crate::drive::verify::PieceCheck;
-use cursor::{Cursor, MAX_MARKS, Mark, Pass, Stored};
+use cursor::{Cursor, CursorFiles, MAX_MARKS, Mark, Pass};
 
 /// What is wrong with a fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +92,7 @@ pub enum ScrubStep {
     /// The cycle is done; the next is not due.
     Done,
     /// The drive is unavailable. The scrub resumes at the same position when it returns.
-    Away,
+    DriveOffline,
 }
 
 /// The scrub of one drive.
@@ -102,16 +102,16 @@ pub struct Scrub {
     loaded: Option<LoadedCursor>,
     page: VecDeque<FragmentId>,
     /// The last fragment taken from a page.
-    listed: Option<FragmentId>,
+    last_listed: Option<FragmentId>,
     /// The fragment that is being read, and its next block.
     reading: Option<(FragmentId, u64)>,
     /// The segment that was last evicted from the page cache. Consecutive small fragments share a
     /// segment, which is evicted only once for all of them.
     segment: Option<u64>,
-    saved: Instant,
+    saved_at: Instant,
     /// When the next step should run.
-    due: Instant,
-    is_away: bool,
+    next_step_at: Instant,
+    is_drive_offline: bool,
     /// Whether an operator requested this cycle. If so, only the time share limits its rate.
     is_urgent: bool,
     share_percent: u8,
@@ -120,7 +120,7 @@ pub struct Scrub {
 /// The scrub's position, once it has been loaded from the drive.
 struct LoadedCursor {
     cursor: Cursor,
-    stored: Stored,
+    stored: CursorFiles,
 }
 
 impl Scrub {
@@ -130,20 +130,20 @@ impl Scrub {
             clock,
             loaded: None,
             page: VecDeque::new(),
-            listed: None,
+            last_listed: None,
             reading: None,
             segment: None,
-            saved: Instant::now(),
-            due: Instant::now(),
-            is_away: false,
+            saved_at: Instant::now(),
+            next_step_at: Instant::now(),
+            is_drive_offline: false,
             is_urgent: false,
-            share_percent: Self::USUAL_SHARE_PERCENT,
+            share_percent: Self::DEFAULT_SHARE_PERCENT,
         }
     }
 
     /// The default share of the time. At a quarter, the scrub hardly slows other users of the
     /// drive.
-    pub const USUAL_SHARE_PERCENT: u8 = 25;
+    pub const DEFAULT_SHARE_PERCENT: u8 = 25;
 
     /// Limits the scrub to this share of the time, from 1 to 100 percent. If the share is too
     /// small, cycles take longer than the period.
@@ -167,13 +167,13 @@ impl Scrub {
     }
 
     /// Whether the drive could not be read at the last step.
-    pub const fn is_away(&self) -> bool {
-        self.is_away
+    pub const fn is_drive_offline(&self) -> bool {
+        self.is_drive_offline
     }
 
     /// How long to wait before the next step.
     pub fn pause(&self) -> Duration {
-        self.due.saturating_duration_since(Instant::now())
+        self.next_step_at.saturating_duration_since(Instant::now())
     }
 
     /// Verifies one piece of one fragment. Cancellation loses only the work on that piece.
@@ -185,35 +185,36 @@ impl Scrub {
         let began = Instant::now();
         match self.try_step(report).await {
             Ok(StepResult::Done) => {
-                self.is_away = false;
+                self.is_drive_offline = false;
                 // Wake at a multiple of the interval, so that one timer serves the idle scrubs of
                 // all drives.
                 let past_ms = self.clock.now_ms() % RECHECK_INTERVAL.as_millis() as u64;
-                self.due = Instant::now() + RECHECK_INTERVAL - Duration::from_millis(past_ms);
+                self.next_step_at =
+                    Instant::now() + RECHECK_INTERVAL - Duration::from_millis(past_ms);
                 Ok(ScrubStep::Done)
             }
             Ok(StepResult::Read(bytes)) => {
-                self.is_away = false;
+                self.is_drive_offline = false;
                 let now = Instant::now();
                 let worked = now - began;
                 let share = u32::from(self.share_percent);
                 let rest = worked * (100 - share) / share;
-                self.due = now + self.target_duration(bytes).max(rest);
+                self.next_step_at = now + self.target_duration(bytes).max(rest);
                 Ok(ScrubStep::More)
             }
-            Err(Stop::ReportFailed(error)) => Err(error),
-            Err(Stop::Store(error)) => {
-                if !self.is_away {
+            Err(StepError::ReportFailed(error)) => Err(error),
+            Err(StepError::Store(error)) => {
+                if !self.is_drive_offline {
                     tracing::debug!(drive = %self.drive.id(), %error, "scrub paused: the drive is unavailable");
                 }
-                self.is_away = true;
-                self.due = Instant::now() + RECHECK_INTERVAL;
-                Ok(ScrubStep::Away)
+                self.is_drive_offline = true;
+                self.next_step_at = Instant::now() + RECHECK_INTERVAL;
+                Ok(ScrubStep::DriveOffline)
             }
         }
     }
 
-    async fn try_step(&mut self, report: &dyn ScrubReport) -> Result<StepResult, Stop> {
+    async fn try_step(&mut self, report: &dyn ScrubReport) -> Result<StepResult, StepError> {
         let now_ms = self.clock.now_ms();
         self.load(now_ms).await?;
         if self.drive.is_scrub_requested.load(Ordering::SeqCst) {
@@ -231,7 +232,7 @@ impl Scrub {
             self.end_cycle().await?;
             return Ok(StepResult::Done);
         };
-        if first == 0 && self.saved.elapsed() >= SAVE_EVERY {
+        if first == 0 && self.saved_at.elapsed() >= SAVE_EVERY {
             report.flush(self.drive.id()).await?;
             self.save().await;
         }
@@ -241,7 +242,7 @@ impl Scrub {
             return Ok(StepResult::Read(0));
         }
         if first == 0 {
-            self.segment = self.drive.forget_cache(&fragment, self.segment).await?;
+            self.segment = self.drive.evict_cache(&fragment, self.segment).await?;
         }
         let mut bytes = 0;
         let finding = match self.drive.verify_piece(&fragment, first).await? {
@@ -320,7 +321,7 @@ impl Scrub {
 
     fn begin_cycle(&mut self, now_ms: u64) {
         self.page.clear();
-        (self.listed, self.reading, self.segment) = (None, None, None);
+        (self.last_listed, self.reading, self.segment) = (None, None, None);
         if let Some(LoadedCursor { cursor, .. }) = &mut self.loaded {
             *cursor = Cursor {
                 cycles: cursor.cycles,
@@ -349,7 +350,7 @@ impl Scrub {
         // written as fast as it is scrubbed would never finish. Timestamps in the future do not
         // count as new.
         let is_new = cursor.now.began_ms + 1..=self.clock.now_ms();
-        let mut after = self.listed.take().or_else(|| cursor.after.clone());
+        let mut after = self.last_listed.take().or_else(|| cursor.after.clone());
         loop {
             while let Some(fragment) = self.page.pop_front() {
                 after = Some(fragment.clone());
@@ -362,7 +363,7 @@ impl Scrub {
                 }
                 // Keep the fragment until it is verified, so that a failed step retries it.
                 self.reading = Some((fragment.clone(), 0));
-                self.listed = after;
+                self.last_listed = after;
                 return Ok(Some((fragment, 0)));
             }
             self.page = self.drive.list(after.as_ref(), PAGE).await?.into();
@@ -406,7 +407,7 @@ impl Scrub {
 
     async fn end_cycle(&mut self) -> Result<(), StoreError> {
         let total = self.drive.fragment_count()?;
-        (self.listed, self.is_urgent) = (None, false);
+        (self.last_listed, self.is_urgent) = (None, false);
         if let Some(LoadedCursor { cursor, .. }) = &mut self.loaded {
             cursor.is_done = true;
             cursor.cycles += 1;
@@ -424,7 +425,7 @@ impl Scrub {
     /// Saves the position. A read-only drive is still scrubbed, but its progress is lost at a
     /// restart.
     async fn save(&mut self) {
-        self.saved = Instant::now();
+        self.saved_at = Instant::now();
         let Some(loaded) = &mut self.loaded else {
             return;
         };
@@ -445,8 +446,8 @@ impl Scrub {
         };
         let mut next = self.page.front().cloned();
         if next.is_none() && !cursor.is_done {
-            let listed = self.drive.list(cursor.after.as_ref(), 1).await;
-            next = listed.unwrap_or_default().pop();
+            let last_listed = self.drive.list(cursor.after.as_ref(), 1).await;
+            next = last_listed.unwrap_or_default().pop();
         }
         self.drive.set_scrub_progress(ScrubProgress {
             cycles: cursor.cycles,
@@ -493,18 +494,18 @@ enum StepResult {
     Done,
 }
 
-enum Stop {
+enum StepError {
     Store(StoreError),
     ReportFailed(ReportFailed),
 }
 
-impl From<StoreError> for Stop {
+impl From<StoreError> for StepError {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
 }
 
-impl From<ReportFailed> for Stop {
+impl From<ReportFailed> for StepError {
     fn from(error: ReportFailed) -> Self {
         Self::ReportFailed(error)
     }

@@ -1,7 +1,7 @@
 //! Creates files atomically: each file on a drive is staged, synced and renamed, and then its
 //! folder is synced.
 //!
-//! [`Staged::publish`] performs these steps and consumes the file, so that none can be skipped. An
+//! [`StagedFile::publish`] performs these steps and consumes the file, so that none can be skipped. An
 //! unpublished file is removed on drop. Files that a crash leaves in `staging/` are removed when
 //! the drive is opened.
 
@@ -159,14 +159,14 @@ impl Tree {
 }
 
 /// A file in the staging folder that is not published yet.
-pub(crate) struct Staged {
+pub(crate) struct StagedFile {
     tree: Arc<Tree>,
     file: Arc<dyn DiskFile>,
     path: String,
     published: bool,
 }
 
-impl Staged {
+impl StagedFile {
     /// Creates a staged file. `hint` is a descriptive part of its temporary name.
     pub(crate) fn create(tree: &Arc<Tree>, hint: &str) -> Result<Self, Failure> {
         // The counter is process-wide, so that a writer from before the drive was reopened cannot
@@ -269,7 +269,7 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedFile {
     fn drop(&mut self) {
         if !self.published {
             // If this fails, the file is removed when the drive is next opened.

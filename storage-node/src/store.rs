@@ -82,7 +82,7 @@ impl StoreConfig {
     /// The default name of a node and of a zone.
     pub const LOCAL: &str = "local";
     /// The minimum and maximum of `packed_bytes`.
-    pub const PACKED_BYTES: (u64, u64) = (segment::SHORT_UP_TO, segment::LONG_UP_TO);
+    pub const PACKED_BYTES: (u64, u64) = (segment::MAX_SHORT_PAYLOAD, segment::MAX_LONG_PAYLOAD);
     /// 14 days. Assuming that 0.1% of the data is corrupted per year, a longer period leaves damage
     /// unrepaired for long enough to reduce durability.
     pub const DEFAULT_SCRUB_PERIOD_SECONDS: u64 = 14 * 24 * 3600;
@@ -287,7 +287,7 @@ impl LocalStore {
     }
 
     /// Spawns a task that calls `pass` every second until the store is dropped.
-    pub fn count_time(self: &Arc<Self>) {
+    pub fn start_timeout_clock(self: &Arc<Self>) {
         let store = Arc::downgrade(self);
         tokio::spawn(async move {
             let mut last = Instant::now();
@@ -380,7 +380,7 @@ impl LocalStore {
     /// Adds a drive that belonged to the store before, regardless of its state. Returns `false` if
     /// it is already in the store.
     #[boxed]
-    pub async fn take_back(&self, drive: DriveConfig) -> bool {
+    pub async fn reattach(&self, drive: DriveConfig) -> bool {
         let id = drive.id;
         if self.drive(id).is_ok() {
             return false;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 /// The timeout of one access. A sleeping disk needs ten seconds to spin up.
-const LIMIT: Duration = Duration::from_secs(20);
+const ACCESS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The paths with timed-out accesses that are still blocked, and the number of those accesses.
 static BLOCKED: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
@@ -36,14 +36,14 @@ pub(crate) fn is_unresponsive(location: &str) -> bool {
 /// # Errors
 /// `TimedOut` if the disk does not respond, although the access may still complete later. Another
 /// error if the thread can't be started or panics.
-pub(crate) fn within_limit<T: Send + 'static>(
+pub(crate) fn run_with_timeout<T: Send + 'static>(
     location: &str,
     access: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    within(location, LIMIT, access)
+    run_with_limit(location, ACCESS_TIMEOUT, access)
 }
 
-fn within<T: Send + 'static>(
+fn run_with_limit<T: Send + 'static>(
     location: &str,
     limit: Duration,
     access: impl FnOnce() -> T + Send + 'static,
@@ -102,18 +102,18 @@ mod tests {
 
     #[test]
     fn a_place_that_hangs_is_given_up_and_asked_again_once_it_answers() {
-        assert_eq!(within_limit("here", || 7).unwrap(), 7);
+        assert_eq!(run_with_timeout("here", || 7).unwrap(), 7);
         let (receiver, path) = mpsc::channel::<()>();
-        let hanging = within("there", Duration::from_millis(1), move || path.recv());
+        let hanging = run_with_limit("there", Duration::from_millis(1), move || path.recv());
         assert_eq!(hanging.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert!(is_unresponsive("there"));
-        let again: io::Result<()> = within_limit("there", || panic!("asked while it hangs"));
+        let again: io::Result<()> = run_with_timeout("there", || panic!("asked while it hangs"));
         assert_eq!(again.unwrap_err().kind(), io::ErrorKind::TimedOut);
-        assert_eq!(within_limit("elsewhere", || 7).unwrap(), 7);
+        assert_eq!(run_with_timeout("elsewhere", || 7).unwrap(), 7);
         receiver.send(()).unwrap();
         while is_unresponsive("there") {
             std::thread::yield_now();
         }
-        assert_eq!(within_limit("there", || 7).unwrap(), 7);
+        assert_eq!(run_with_timeout("there", || 7).unwrap(), 7);
     }
 }

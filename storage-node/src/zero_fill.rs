@@ -55,7 +55,7 @@ impl ZeroFill {
         let mut zeros = Buffer::aligned(len as usize);
         zeros.fill(0);
         self.end = tail + len;
-        match file.write_pieces(&[zeros.freeze()], tail, core.allowed(Cache::Bypass)) {
+        match file.write_pieces(&[zeros.freeze()], tail, core.effective_cache(Cache::Bypass)) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
             written => written,
         }

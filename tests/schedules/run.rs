@@ -538,7 +538,7 @@ async fn put(process: &Process, key: &str, body: &[u8]) -> Result<bool, Metadata
         bucket: BUCKET.to_owned(),
         key: key.as_bytes().to_vec(),
         blob: Some(blob),
-        taken_len: None,
+        prefix_len: None,
         etag: md5_hex(body),
         attributes: Attributes::default(),
         condition: WriteCondition::default(),

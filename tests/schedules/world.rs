@@ -276,7 +276,7 @@ impl Process {
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
         let store = Arc::clone(&self.store) as Arc<dyn FragmentStore>;
         let (metadata, blobs) = (&self.metadata, &self.blobs);
-        let patience = InventoryTiming {
+        let wait_budget = InventoryTiming {
             unknown_age_ms: HOUR_MS,
             quarantine_ms: HOUR_MS,
             // Each new worker begins a cycle.
@@ -303,7 +303,7 @@ impl Process {
                     Arc::clone(&store),
                     Arc::clone(&clock),
                     self.region.clone(),
-                    patience,
+                    wait_budget,
                 )
                 .0,
             ),
@@ -349,7 +349,7 @@ impl Process {
                 for _ in 0..100_000 {
                     match scrub.step().await.unwrap() {
                         ScrubStep::More => {}
-                        ScrubStep::Done | ScrubStep::Away => break,
+                        ScrubStep::Done | ScrubStep::DriveOffline => break,
                     }
                 }
             }
@@ -366,7 +366,7 @@ impl Process {
             region: self.region.clone(),
             grace_ms: 2 * HOUR_MS,
             is_live: false,
-            patience: Duration::ZERO,
+            wait_budget: Duration::ZERO,
         };
         let never = CancellationToken::new();
         verifier.run(depth, &Watch::new(), &never).await.unwrap()

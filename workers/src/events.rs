@@ -50,7 +50,7 @@ pub use self::status::{WebhookBoard, WebhookStatus};
 
 /// The fields that are the same in every event.
 #[derive(Debug, Clone)]
-pub struct EventFacts {
+pub struct CommonEventFields {
     /// This region.
     pub region: Region,
     /// The owner id that is reported for all buckets.
@@ -60,7 +60,7 @@ pub struct EventFacts {
 /// The worker that runs one delivery for each webhook.
 pub struct Notifier {
     metadata: Metadata,
-    facts: Arc<EventFacts>,
+    common_fields: Arc<CommonEventFields>,
     clock: Arc<dyn Clock>,
     net: Arc<dyn Net>,
     board: StatusBoard,
@@ -78,7 +78,7 @@ impl Notifier {
     /// refused before it becomes a dead letter.
     pub fn new(
         metadata: Metadata,
-        facts: EventFacts,
+        common_fields: CommonEventFields,
         clock: Arc<dyn Clock>,
         refusal_timeout: Duration,
     ) -> (Self, WebhookBoard) {
@@ -92,7 +92,7 @@ impl Notifier {
         );
         let notifier = Self {
             metadata,
-            facts: Arc::new(facts),
+            common_fields: Arc::new(common_fields),
             clock,
             net,
             board,
@@ -124,7 +124,7 @@ impl Notifier {
             Arc::new(log),
             Arc::new(target),
             DeliveryContext {
-                facts: Arc::clone(&self.facts),
+                common_fields: Arc::clone(&self.common_fields),
                 status_cell,
                 clock: Arc::clone(&self.clock),
                 paused: self.paused.subscribe(),
@@ -178,7 +178,7 @@ impl Worker for Notifier {
         Ok(Progress::Idle)
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         (self.deliveries.running() == 0).then_some(Queue::Webhooks)
     }
 

@@ -176,7 +176,7 @@ impl Worker for Copier {
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         Some(Queue::Copies)
     }
 
@@ -186,7 +186,7 @@ impl Worker for Copier {
 
     /// Blobs with pending copies are at risk, so the worker rests only long enough for other
     /// workers to run.
-    fn usual_pace(&self) -> u8 {
+    fn default_pace(&self) -> u8 {
         90
     }
 

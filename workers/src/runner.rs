@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::placement::moves::MOVING;
+use crate::placement::moves::MOVE_LEASE;
 use crate::runner::lease::Leases;
 use crate::worker::{Progress, RETRY, WorkError, Worker};
 
@@ -33,7 +33,7 @@ mod queues;
 pub(crate) mod status;
 mod table;
 
-use self::forecast::Forecast;
+use self::forecast::EtaEstimator;
 use self::lease_guard::{LeaseAttempt, LeaseGuard};
 pub use self::table::{LeaseStatus, Orders, WorkerState, WorkerStatus, WorkerTable};
 
@@ -106,11 +106,11 @@ impl Workers {
     }
 
     /// Returns the cluster-wide name of the lease for this region's workers that move fragments.
-    pub fn moving_lease(&self) -> String {
+    pub fn move_lease(&self) -> String {
         let leases = self.0.leases.as_ref();
         leases.map_or_else(
-            || MOVING.to_owned(),
-            |(leases, _)| leases.name(MOVING, true),
+            || MOVE_LEASE.to_owned(),
+            |(leases, _)| leases.name(MOVE_LEASE, true),
         )
     }
 
@@ -162,7 +162,7 @@ async fn run(
         row,
     } = *context;
     let (mut failures, mut is_paused) = (0, false);
-    let mut forecast = Forecast::default();
+    let mut forecast = EtaEstimator::default();
     let name = worker.name();
     while !stop.is_cancelled() {
         if let Some(lease_guard) = &mut lease_guard {
@@ -179,7 +179,7 @@ async fn run(
                 status.state = WorkerState::Paused;
                 status.doing = doing;
             });
-            forecast = Forecast::default();
+            forecast = EtaEstimator::default();
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = wake_up.notified() => {}
@@ -191,7 +191,7 @@ async fn run(
             match lease_guard.try_acquire(&mut *worker, context).await {
                 LeaseAttempt::Ours => {}
                 LeaseAttempt::Theirs(retry_after) => {
-                    forecast = Forecast::default();
+                    forecast = EtaEstimator::default();
                     failures = 0;
                     rest(stop, Some(wake_up), retry_after).await;
                     continue;
@@ -204,11 +204,11 @@ async fn run(
                 }
             }
         }
-        worker.set_pace(orders.pace_percent(worker.usual_pace()));
+        worker.set_pace(orders.pace_percent(worker.default_pace()));
         let began = Instant::now();
         let step = AssertUnwindSafe(worker.work()).catch_unwind().await;
         let step = step.unwrap_or_else(|panic| Err(WorkError::Panicked(panic_message(&*panic))));
-        let (doing, usual_pace) = (worker.doing(), worker.usual_pace());
+        let (doing, default_pace) = (worker.doing(), worker.default_pace());
         let advance = worker.advance();
         let eta = advance.and_then(|advance| forecast.estimate(advance));
         match step {
@@ -222,13 +222,13 @@ async fn run(
                     status.doing = doing;
                     status.advance = advance;
                     status.eta = eta;
-                    status.pace_percent = usual_pace;
+                    status.pace_percent = default_pace;
                     status.last_error = None;
                 });
                 match progress {
                     Progress::Busy => {
-                        let pace = table.orders(name).pace_percent(usual_pace);
-                        let longest = worker.longest_rest();
+                        let pace = table.orders(name).pace_percent(default_pace);
+                        let longest = worker.max_rest();
                         rest(stop, None, rest_after(began.elapsed(), pace, longest)).await;
                     }
                     Progress::Idle => {
@@ -312,10 +312,10 @@ async fn rest(stop: &CancellationToken, wake_up: Option<&Notify>, pause: Duratio
 fn rest_after(worked: Duration, pace_percent: u8, longest: Duration) -> Duration {
     let pace = u32::from(pace_percent.clamp(1, 100));
     let share = |time: Duration| time * (100 - pace) / pace;
-    share(worked).min(share(longest)).max(SHORTEST_REST)
+    share(worked).min(share(longest)).max(MIN_REST)
 }
 
-const SHORTEST_REST: Duration = Duration::from_millis(1);
+const MIN_REST: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
 mod tests {

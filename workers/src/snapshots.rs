@@ -14,8 +14,8 @@ use crate::worker::{Progress, WorkError, Worker};
 /// second, and those of scheduled snapshots.
 pub struct HistoryCuts {
     metadata: Metadata,
-    taken: usize,
-    is_any_timed: bool,
+    cut_count: usize,
+    has_timed_cuts: bool,
 }
 
 impl HistoryCuts {
@@ -23,8 +23,8 @@ impl HistoryCuts {
     pub const fn new(metadata: Metadata) -> Self {
         Self {
             metadata,
-            taken: 0,
-            is_any_timed: false,
+            cut_count: 0,
+            has_timed_cuts: false,
         }
     }
 }
@@ -40,22 +40,22 @@ impl Worker for HistoryCuts {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let taken = self.metadata.take_due_cuts().await?;
-        self.is_any_timed = taken.is_some();
-        self.taken += taken.unwrap_or(0);
-        Ok(if taken > Some(0) {
+        let cut_count = self.metadata.take_due_cuts().await?;
+        self.has_timed_cuts = cut_count.is_some();
+        self.cut_count += cut_count.unwrap_or(0);
+        Ok(if cut_count > Some(0) {
             Progress::Busy
         } else {
             Progress::Idle
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
-        (!self.is_any_timed).then_some(Queue::Histories)
+    fn wakeup_queue(&mut self) -> Option<Queue> {
+        (!self.has_timed_cuts).then_some(Queue::Histories)
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(Duration::from_millis(if self.is_any_timed {
+        tokio::time::sleep(Duration::from_millis(if self.has_timed_cuts {
             200
         } else {
             1000
@@ -64,7 +64,7 @@ impl Worker for HistoryCuts {
     }
 
     fn doing(&self) -> String {
-        format!("{} cuts taken", self.taken)
+        format!("{} cuts taken", self.cut_count)
     }
 }
 
@@ -102,7 +102,7 @@ impl Worker for HistoryJobs {
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         Some(Queue::Histories)
     }
 

@@ -226,7 +226,7 @@ impl World {
             bucket: "films".to_owned(),
             key: key.as_bytes().to_vec(),
             blob: None,
-            taken_len: None,
+            prefix_len: None,
             etag: "e".to_owned(),
             attributes: Attributes::default(),
             condition: WriteCondition::default(),

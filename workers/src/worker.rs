@@ -15,7 +15,7 @@ use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::Backoff;
 
-/// See [`Worker::usual_pace`].
+/// See [`Worker::default_pace`].
 pub(crate) const DEFAULT_PACE_PERCENT: u8 = 50;
 
 /// Whether a worker has more work right now.
@@ -29,7 +29,7 @@ pub enum Progress {
 
 /// The progress of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Advance {
+pub struct ProgressCounts {
     /// Number of units done.
     pub done: u64,
     /// Total number of units.
@@ -72,7 +72,7 @@ pub trait Worker: Send + 'static {
     /// Returns the database queue that must have work before the worker needs another step. `None`
     /// means that the worker needs a step anyway, for example to continue a job or to update a
     /// count that is not zero. Called every second after [`Worker::wait`].
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         None
     }
 
@@ -113,13 +113,13 @@ pub trait Worker: Send + 'static {
     }
 
     /// Returns the progress of the current job, if known.
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         None
     }
 
     /// Returns the default share of the time that the worker runs while it has work, in percent. An
     /// operator's setting overrides it. The value may change after each step.
-    fn usual_pace(&self) -> u8 {
+    fn default_pace(&self) -> u8 {
         DEFAULT_PACE_PERCENT
     }
 
@@ -137,13 +137,13 @@ pub trait Worker: Send + 'static {
 
     /// Returns the longest rest after a step, at a pace of 50%. A worker whose steps take seconds
     /// must raise it to stay within its share of the time.
-    fn longest_rest(&self) -> Duration {
-        LONGEST_REST
+    fn max_rest(&self) -> Duration {
+        MAX_REST
     }
 }
 
-/// See [`Worker::longest_rest`].
-const LONGEST_REST: Duration = Duration::from_millis(250);
+/// See [`Worker::max_rest`].
+const MAX_REST: Duration = Duration::from_millis(250);
 /// Backoff for failed steps and webhook deliveries.
 pub(crate) const RETRY: Backoff = Backoff::from_millis(1000, 60_000);
 

@@ -25,7 +25,7 @@ use holdfast_metadata::model::{
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
 use holdfast_workers::{
-    EventFacts, Leases, Lifecycle, MetadataMaintenance, Notifier, Terms, Workers,
+    CommonEventFields, LeaseTiming, Leases, Lifecycle, MetadataMaintenance, Notifier, Workers,
 };
 use sqlx::Connection as _;
 
@@ -37,7 +37,7 @@ const CHILD: &str = "HOLDFAST_FROZEN_CHILD";
 const BUCKET: &str = "films";
 const WORKERS: [&str; 3] = ["webhooks", "lifecycle", "usage-fold"];
 /// Long enough that even a loaded machine renews its leases in time.
-const TERMS: Terms = Terms {
+const TERMS: LeaseTiming = LeaseTiming {
     term: Duration::from_secs(4),
     renew_every: Duration::from_millis(300),
 };
@@ -189,7 +189,7 @@ async fn put(metadata: &Metadata, key: &str) {
         bucket: BUCKET.to_owned(),
         key: key.as_bytes().to_vec(),
         blob: None,
-        taken_len: None,
+        prefix_len: None,
         etag: "e".to_owned(),
         attributes: Attributes::default(),
         condition: WriteCondition::default(),
@@ -338,8 +338,8 @@ fn the_process_that_works() {
 
 async fn work(name: &str, url: &str) {
     let metadata = open(url).await;
-    let workers = Workers::leased(Leases::with_terms(metadata.clone(), name, TERMS));
-    let facts = EventFacts {
+    let workers = Workers::leased(Leases::with_timing(metadata.clone(), name, TERMS));
+    let facts = CommonEventFields {
         region: Region::parse("here").unwrap(),
         // Identifies the delivering process in each event.
         owner_id: name.to_owned(),

@@ -14,13 +14,15 @@ use crate::status::outcomes::explains;
 
 /// Returns whether `old` may still be true, although it is not among the `current` findings.
 pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bool {
-    !facts.has_database() || is_uncounted(old, facts) || current.iter().any(|new| hides(new, old))
+    !facts.has_database()
+        || is_count_inconclusive(old, facts)
+        || current.iter().any(|new| hides(new, old))
 }
 
 /// Returns whether `old` is about blobs at risk, and the background count of those can't confirm
 /// that it has ended. That is so if the count is missing, outdated or partial, or still shows such
 /// blobs in the finding's region.
-fn is_uncounted(old: &Finding, facts: &Facts) -> bool {
+fn is_count_inconclusive(old: &Finding, facts: &Facts) -> bool {
     let background = facts.background.as_ref().filter(|it| !it.is_risk_outdated);
     let mut counts = background
         .and_then(|it| it.risk.as_ref())

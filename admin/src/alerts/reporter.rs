@@ -31,7 +31,7 @@ use super::tracker::{ROUNDS_PER_DELAY, Tracker};
 use crate::findings::evaluate;
 use crate::http::front::GatewayFront;
 use crate::state::Admin;
-use crate::status::sampled::QUERY_LIMIT;
+use crate::status::sampled::QUERY_TIMEOUT;
 
 /// Extra rounds that a gateway waits, so that a worker's more detailed finding is posted first.
 const GATEWAY_EXTRA_ROUNDS: u32 = 2;
@@ -49,7 +49,7 @@ const MIN_EXPIRY: Duration = Duration::from_secs(60);
 /// takes.
 const CLAIM_MS: u64 = 60_000;
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(300);
-const SYNC_LIMIT: Duration = Duration::from_secs(10);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) enum Source {
     Worker(Arc<Admin>),
@@ -137,7 +137,7 @@ impl Reporter {
         let (facts, process, metadata, extra_rounds) = match source {
             Some(Source::Worker(it)) => (it.gather_facts().await, &it.facts, &it.metadata, 0),
             Some(Source::Gateway(it)) => (
-                it.observer().gather().await,
+                it.fact_collector().gather().await,
                 &it.facts,
                 &it.metadata,
                 GATEWAY_EXTRA_ROUNDS,
@@ -173,8 +173,8 @@ impl Reporter {
         let metadata = metadata.filter(|it| it.can_commit().is_ok())?;
         // After an outage, wait for other processes to record their deliveries before posting.
         let may_post = Instant::now() >= self.retry_at
-            && self.connected_since.elapsed() > self.period * ROUNDS_PER_DELAY + QUERY_LIMIT;
-        let events = timeout(SYNC_LIMIT, self.sync(metadata, may_post))
+            && self.connected_since.elapsed() > self.period * ROUNDS_PER_DELAY + QUERY_TIMEOUT;
+        let events = timeout(SYNC_TIMEOUT, self.sync(metadata, may_post))
             .await
             .ok()??;
         if may_post {
@@ -182,7 +182,7 @@ impl Reporter {
         }
         if !events.is_empty() {
             self.post(events).await;
-            timeout(SYNC_LIMIT, self.sync(metadata, false))
+            timeout(SYNC_TIMEOUT, self.sync(metadata, false))
                 .await
                 .ok()??;
         }
@@ -317,7 +317,7 @@ impl Reporter {
             tokio::task::spawn_blocking(replace).await?
         };
         // A hung disk must not stop the alerts.
-        timeout(QUERY_LIMIT, write).await?
+        timeout(QUERY_TIMEOUT, write).await?
     }
 }
 
@@ -332,7 +332,7 @@ async fn responds(url: HttpUrl) -> bool {
             .await?;
         stream.read_u8().await
     };
-    matches!(timeout(QUERY_LIMIT, exchange).await, Ok(Ok(_)))
+    matches!(timeout(QUERY_TIMEOUT, exchange).await, Ok(Ok(_)))
 }
 
 fn no_database(host: &str) -> Finding {

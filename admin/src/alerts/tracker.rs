@@ -14,9 +14,9 @@ use crate::status::outcomes::explains;
 /// Number of rounds in the configured alert delay.
 pub(super) const ROUNDS_PER_DELAY: u32 = 4;
 /// A finding that returns within this many rounds of its end is flapping.
-const FLAP_WINDOW: u32 = 60 * ROUNDS_PER_DELAY;
+const FLAP_WINDOW_ROUNDS: u32 = 60 * ROUNDS_PER_DELAY;
 /// Number of rounds for which a flapping finding must be absent before it ends.
-const FLAP_END: u32 = 15 * ROUNDS_PER_DELAY;
+const FLAP_END_ROUNDS: u32 = 15 * ROUNDS_PER_DELAY;
 const MAX_JOINED_CAUSES: usize = 8;
 
 /// The severity and the number of findings. An alert is posted again when its level rises.
@@ -50,7 +50,7 @@ pub(super) enum State {
 }
 
 #[derive(Debug)]
-pub(super) struct Tracked {
+pub(super) struct TrackedProblem {
     pub(super) problem: Problem,
     pub(super) state: State,
     /// Number of rounds that found the finding. 0 if it dates from before a restart.
@@ -63,7 +63,7 @@ pub(super) struct Tracked {
 
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
-    pub(super) all: BTreeMap<String, Tracked>,
+    pub(super) all: BTreeMap<String, TrackedProblem>,
 }
 
 impl Tracker {
@@ -75,14 +75,16 @@ impl Tracker {
         }
     }
 
-    fn entry(&mut self, id: &str, problem: &Problem) -> &mut Tracked {
-        self.all.entry(id.to_owned()).or_insert_with(|| Tracked {
-            problem: problem.clone(),
-            state: State::Pending,
-            rounds_found: 0,
-            rounds_absent: 0,
-            is_flapping: false,
-        })
+    fn entry(&mut self, id: &str, problem: &Problem) -> &mut TrackedProblem {
+        self.all
+            .entry(id.to_owned())
+            .or_insert_with(|| TrackedProblem {
+                problem: problem.clone(),
+                state: State::Pending,
+                rounds_found: 0,
+                rounds_absent: 0,
+                is_flapping: false,
+            })
     }
 
     /// Returns whether `finding` begins without the usual delay. A finding about failing requests
@@ -135,7 +137,7 @@ impl Tracker {
                 it.state = State::Absent;
                 if it.rounds_absent
                     > if it.is_flapping {
-                        FLAP_END
+                        FLAP_END_ROUNDS
                     } else {
                         ROUNDS_PER_DELAY
                     }
@@ -149,11 +151,12 @@ impl Tracker {
                 }
             }
         }
-        self.all.retain(|_, it| it.rounds_absent <= FLAP_WINDOW);
+        self.all
+            .retain(|_, it| it.rounds_absent <= FLAP_WINDOW_ROUNDS);
     }
 }
 
-impl Tracked {
+impl TrackedProblem {
     fn end(&mut self) {
         let is_erased = self.rounds_found == 0 && is_kept_in_memory(self.problem.finding.code);
         self.state = if is_erased {

@@ -14,10 +14,10 @@ use holdfast_types::Region;
 use tokio::sync::Mutex;
 
 use super::facts::Facts;
-use super::text::listed;
-use crate::status::sampled::{QUERY_LIMIT, Sampled};
+use super::text::format_names;
+use crate::status::sampled::{QUERY_TIMEOUT, Sampled};
 
-const PLACES: [(PolicyLocation, &str); 5] = [
+const LOCATIONS: [(PolicyLocation, &str); 5] = [
     (PolicyLocation::Bucket, "the policy of bucket"),
     (PolicyLocation::Managed, "IAM policy"),
     (PolicyLocation::Inline, "inline policy"),
@@ -27,14 +27,14 @@ const PLACES: [(PolicyLocation, &str); 5] = [
 
 /// Maximum number of policies per severity that get their own finding. The remaining policies share
 /// one finding.
-const MAX_SINGLE: usize = 10;
+const MAX_SEPARATE_FINDINGS: usize = 10;
 
 /// The result of checking all policies.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PolicyFacts {
     flaws: Vec<Finding>,
     /// The policies that test the client's address.
-    with_address: Vec<String>,
+    address_policies: Vec<String>,
 }
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -48,13 +48,13 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             .values()
             .any(|it| it.1.trusts_proxies)
     };
-    if !policies.with_address.is_empty() && !has_proxies() {
+    if !policies.address_policies.is_empty() && !has_proxies() {
         findings.push(Finding::new(
             Severity::Info,
             Code::AccessPolicyIneffective,
             format!(
                 "no trusted proxy is configured, and these policies test the client's address: {}",
-                listed(&policies.with_address)
+                format_names(&policies.address_policies)
             ),
             "Behind a proxy that sends no forwarding header, such as a TCP load balancer, they test the proxy's address.",
             "If a proxy is in front, set client_address and trusted_proxies in [gateway]. Otherwise nothing is wrong.",
@@ -82,7 +82,7 @@ impl PolicySource {
             }
             Ok::<_, MetadataError>(last.1.clone())
         };
-        self.sampled.get(QUERY_LIMIT, query).await
+        self.sampled.get(QUERY_TIMEOUT, query).await
     }
 }
 
@@ -94,9 +94,9 @@ struct FlawedPolicy {
 }
 
 async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, MetadataError> {
-    let mut with_address = Vec::new();
+    let mut address_policies = Vec::new();
     let (root, mut flawed) = (Identity::root(Account::first(), ""), Vec::new());
-    for (place, title) in PLACES {
+    for (place, title) in LOCATIONS {
         let mut page = metadata.stored_policies(place, "").await?;
         while let Some(last) = page.last() {
             for stored in &page {
@@ -110,7 +110,7 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, 
                 let warnings = policy.warnings(&checker.facts(&policy).await?);
                 let name = format!("{title} {} in account {}", stored.name, stored.account);
                 if policy.condition_keys().any(|it| it == "aws:sourceip") {
-                    with_address.push(name.clone());
+                    address_policies.push(name.clone());
                 }
                 flawed.extend(warnings.first().map(|first| FlawedPolicy {
                     name,
@@ -129,7 +129,7 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, 
     }
     Ok(PolicyFacts {
         flaws: flaws(&flawed),
-        with_address,
+        address_policies,
     })
 }
 
@@ -146,7 +146,7 @@ fn flaws(flawed: &[FlawedPolicy]) -> Vec<Finding> {
         ),
     ] {
         let mut all = flawed.iter().filter(|it| it.severity == severity);
-        let single = all.by_ref().take(MAX_SINGLE);
+        let single = all.by_ref().take(MAX_SEPARATE_FINDINGS);
         let mut causes: Vec<_> = single
             .map(|it| format!("{}: {}", it.name, it.warning))
             .collect();
@@ -154,7 +154,7 @@ fn flaws(flawed: &[FlawedPolicy]) -> Vec<Finding> {
         if !others.is_empty() {
             causes.push(format!(
                 "more policies have parts that can never match: {}",
-                listed(&others)
+                format_names(&others)
             ));
         }
         let next_step = "Correct the policy. The console's editor shows all its warnings. So does \

@@ -2,7 +2,7 @@
 //! drive or the database. A *finding* is one problem, with its risk and the next step. The operator
 //! then sees one cause, with its symptoms listed under it.
 //!
-//! Findings are processed in the order of [`Kind`]. Each finding joins the first group that
+//! Findings are processed in the order of [`CauseKind`]. Each finding joins the first group that
 //! explains it, or starts a new group. No finding is dropped, so a wrong guess affects only its
 //! position in the list. Alerts and metrics use the ungrouped findings.
 
@@ -20,7 +20,7 @@ use crate::findings::database::{age, disks};
 
 /// The categories of findings, ordered so that causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum CauseKind {
     /// The database lacks records of data that the drives hold.
     LostMetadata,
     /// A specific reason why the database is failing, such as a lock or a full disk.
@@ -29,11 +29,11 @@ enum Kind {
     Region,
     Crashes,
     /// Nodes that no process on another machine reaches.
-    Outage,
+    NodeOutage,
     /// A gateway or worker that can't reach some running nodes.
-    Link,
+    BrokenLink,
     /// Nodes that are running, but that the responding process can't reach.
-    Unreached,
+    UnreachableNodes,
     OfflineDrive,
     UnwritableDrive,
     DamagedDrive,
@@ -57,16 +57,16 @@ enum Kind {
 
 struct Entry {
     finding: Finding,
-    kind: Kind,
+    kind: CauseKind,
     /// The machine of the finding's process or database server, or else the finding's storage
     /// nodes. For failing requests, also the machines on which they fail.
     machines: Vec<String>,
-    /// For [`Kind::Requests`], the failures with the name of each process.
+    /// For [`CauseKind::Requests`], the failures with the name of each process.
     failures: Vec<(String, RequestFailure)>,
 }
 
 /// Orders the findings so that each cause is followed by its group. The most urgent group is first.
-pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
+pub(crate) fn group_by_cause(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
     let mut entries = Vec::from_iter(findings.into_iter().map(|it| Entry::new(facts, it)));
     // A broken network link is reported from both ends. The process that can't reach more nodes is
     // the likelier cause, so it sorts first.
@@ -90,7 +90,7 @@ pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
 /// finding must be explained by the group's first member, its cause. Otherwise a chain of
 /// explanations could put unrelated faults into one group.
 fn belongs_to(entry: &Entry, group: &[Entry]) -> bool {
-    let is_symptom = (Kind::DatabaseSymptom..=Kind::Background).contains(&entry.kind);
+    let is_symptom = (CauseKind::DatabaseSymptom..=CauseKind::Background).contains(&entry.kind);
     let members = if is_symptom { group } else { &group[..1] };
     members.iter().any(|it| it.explains(entry))
 }
@@ -105,7 +105,7 @@ fn flatten_group(group: Vec<Entry>) -> Vec<Finding> {
         cause.runbook.get_or_insert_with(|| page.to_owned());
         for other in others {
             (other.grouped_under, other.runbook) = (Some(cause.code), None);
-            adopt_advice(cause, other);
+            merge_advice(cause, other);
         }
     }
     findings
@@ -113,7 +113,7 @@ fn flatten_group(group: Vec<Entry>) -> Vec<Finding> {
 
 /// Merges essential advice of `effect` into `cause`. Operators follow only the cause's next step,
 /// so it must be right for the whole group.
-fn adopt_advice(cause: &mut Finding, effect: &Finding) {
+fn merge_advice(cause: &mut Finding, effect: &Finding) {
     match (effect.code, effect.severity) {
         // While the metadata's journal is stopped, the commands in the cause's next step would be
         // refused. Use the journal's next step instead.
@@ -140,7 +140,7 @@ impl Entry {
             }
             (None, None) => subject.nodes.clone(),
         };
-        let failures = requests::failures_behind(facts, &finding);
+        let failures = requests::underlying_failures(facts, &finding);
         let failing = failures.iter().map(|it| facts.machine_of(&it.0));
         Self {
             kind: kind(facts, &finding),
@@ -157,71 +157,80 @@ impl Entry {
             own.region.is_none() || other.region.is_none() || own.region == other.region;
         let is_on_machine = is_subset(&effect.machines, &self.machines);
         match (self.kind, effect.kind) {
-            (Kind::Other, _) | (_, Kind::Other) => false,
-            (_, Kind::Requests) => is_in_region && self.explains_requests(effect),
-            (Kind::LostMetadata, Kind::DatabaseSymptom) => self.finding.code == Code::DatabaseEmpty,
-            (Kind::LostMetadata, kind) => {
-                matches!(kind, Kind::Unwritable | Kind::Redundancy | Kind::Background)
+            (CauseKind::Other, _) | (_, CauseKind::Other) => false,
+            (_, CauseKind::Requests) => is_in_region && self.explains_requests(effect),
+            (CauseKind::LostMetadata, CauseKind::DatabaseSymptom) => {
+                self.finding.code == Code::DatabaseEmpty
+            }
+            (CauseKind::LostMetadata, kind) => {
+                matches!(
+                    kind,
+                    CauseKind::Unwritable | CauseKind::Redundancy | CauseKind::Background
+                )
             }
             (
-                Kind::DatabaseFault | Kind::DatabaseOutage | Kind::DatabaseSymptom,
-                Kind::Background,
+                CauseKind::DatabaseFault | CauseKind::DatabaseOutage | CauseKind::DatabaseSymptom,
+                CauseKind::Background,
             ) => true,
             // Don't group an urgent database finding under a less urgent one that may be unrelated,
             // because its next step would be hidden.
-            (cause, kind) if cause.is_of_database() => {
-                kind.is_of_database()
-                    && (kind == Kind::DatabaseSymptom
-                        || cause == Kind::DatabaseFault
+            (cause, kind) if cause.concerns_database() => {
+                kind.concerns_database()
+                    && (kind == CauseKind::DatabaseSymptom
+                        || cause == CauseKind::DatabaseFault
                         || effect.finding.severity <= self.finding.severity)
             }
-            (Kind::Region, kind) => {
-                let is_global = matches!(kind, Kind::Failover | Kind::Redundancy);
-                other.region == own.region && kind != Kind::DatabaseSetup
+            (CauseKind::Region, kind) => {
+                let is_global = matches!(kind, CauseKind::Failover | CauseKind::Redundancy);
+                other.region == own.region && kind != CauseKind::DatabaseSetup
                     || other.region.is_none() && is_global
             }
-            (Kind::Crashes, Kind::Outage | Kind::Unreached) => is_on_machine,
-            (Kind::Crashes | Kind::Outage, Kind::Link) => {
+            (CauseKind::Crashes, CauseKind::NodeOutage | CauseKind::UnreachableNodes) => {
+                is_on_machine
+            }
+            (CauseKind::Crashes | CauseKind::NodeOutage, CauseKind::BrokenLink) => {
                 is_on_machine || is_subset(&other.nodes, &self.machines)
             }
-            (Kind::Link, Kind::Link) => {
+            (CauseKind::BrokenLink, CauseKind::BrokenLink) => {
                 is_subset(&other.nodes, &self.machines) || is_subset(&other.nodes, &own.nodes)
             }
-            (Kind::Link, Kind::Unreached | Kind::SlowStorage | Kind::DatabaseServer) => {
-                is_on_machine || is_subset(&effect.machines, &own.nodes)
-            }
-            (Kind::Crashes | Kind::Link, Kind::Process) => {
+            (
+                CauseKind::BrokenLink,
+                CauseKind::UnreachableNodes | CauseKind::SlowStorage | CauseKind::DatabaseServer,
+            ) => is_on_machine || is_subset(&effect.machines, &own.nodes),
+            (CauseKind::Crashes | CauseKind::BrokenLink, CauseKind::Process) => {
                 is_on_machine && effect.finding.code == Code::ProcessOffline
             }
             (
-                Kind::Outage | Kind::Unreached,
-                Kind::Process | Kind::DatabaseServer | Kind::DatabaseSymptom,
+                CauseKind::NodeOutage | CauseKind::UnreachableNodes,
+                CauseKind::Process | CauseKind::DatabaseServer | CauseKind::DatabaseSymptom,
             )
-            | (Kind::SlowStorage, Kind::DatabaseSymptom) => is_on_machine,
-            (Kind::Process, Kind::Process | Kind::DatabaseServer) => {
+            | (CauseKind::SlowStorage, CauseKind::DatabaseSymptom) => is_on_machine,
+            (CauseKind::Process, CauseKind::Process | CauseKind::DatabaseServer) => {
                 let codes = [self.finding.code, effect.finding.code];
                 let is_dead =
                     |it: &Code| matches!(it, Code::ProcessOffline | Code::DatabaseServerOffline);
                 is_on_machine && codes.iter().all(is_dead)
             }
-            (Kind::Requests, Kind::Background) => {
+            (CauseKind::Requests, CauseKind::Background) => {
                 self.suspects(Suspect::Database) && effect.finding.cause.contains("the metadata")
             }
-            (Kind::Process, Kind::NoProcess) => {
+            (CauseKind::Process, CauseKind::NoProcess) => {
                 is_in_region && self.finding.code == Code::ProcessOffline
             }
             (cause, kind)
-                if cause.is_of_drive() && (kind.is_of_drive() || kind == Kind::SlowStorage) =>
+                if cause.concerns_drive()
+                    && (kind.concerns_drive() || kind == CauseKind::SlowStorage) =>
             {
                 is_on_machine && is_subset(&other.folders, &own.folders)
             }
             (
-                Kind::Outage | Kind::Unreached | Kind::OfflineDrive,
-                Kind::Unwritable | Kind::Redundancy | Kind::Background,
+                CauseKind::NodeOutage | CauseKind::UnreachableNodes | CauseKind::OfflineDrive,
+                CauseKind::Unwritable | CauseKind::Redundancy | CauseKind::Background,
             )
-            | (Kind::UnwritableDrive | Kind::Unwritable, Kind::Unwritable)
-            | (Kind::DamagedDrive, Kind::Redundancy)
-            | (Kind::NoProcess, Kind::Background) => is_in_region,
+            | (CauseKind::UnwritableDrive | CauseKind::Unwritable, CauseKind::Unwritable)
+            | (CauseKind::DamagedDrive, CauseKind::Redundancy)
+            | (CauseKind::NoProcess, CauseKind::Background) => is_in_region,
             _ => false,
         }
     }
@@ -237,17 +246,20 @@ impl Entry {
             self.finding.severity == Severity::Critical,
         );
         if effect.finding.code == Code::AddressUnreachable {
-            return code == Code::NoGateway || self.kind == Kind::Region;
+            return code == Code::NoGateway || self.kind == CauseKind::Region;
         }
         let is_write = effect.finding.code == Code::WritesFailing;
         let suspects = |part| effect.suspects(part);
         match self.kind {
-            Kind::LostMetadata | Kind::DatabaseFault | Kind::DatabaseOutage | Kind::Region => true,
-            Kind::DatabaseSymptom if is_critical => true,
-            Kind::DatabaseRisk | Kind::DatabaseSymptom => {
+            CauseKind::LostMetadata
+            | CauseKind::DatabaseFault
+            | CauseKind::DatabaseOutage
+            | CauseKind::Region => true,
+            CauseKind::DatabaseSymptom if is_critical => true,
+            CauseKind::DatabaseRisk | CauseKind::DatabaseSymptom => {
                 code == Code::DatabaseLocked || suspects(Suspect::Database)
             }
-            Kind::Link | Kind::Crashes | Kind::Process => {
+            CauseKind::BrokenLink | CauseKind::Crashes | CauseKind::Process => {
                 let process = self.finding.subject.process.as_ref();
                 let is_own = effect.failures.iter().any(|it| Some(&it.0) == process);
                 // Require all failures to be on this machine, or one gateway's fault would explain
@@ -256,20 +268,20 @@ impl Entry {
                     && (code == Code::KeyServiceFailing
                         || is_subset(&effect.machines, &self.machines))
             }
-            Kind::Outage | Kind::Unreached => {
+            CauseKind::NodeOutage | CauseKind::UnreachableNodes => {
                 is_subset(&effect.machines, &self.machines) || suspects(Suspect::Drives)
             }
-            Kind::OfflineDrive | Kind::SlowStorage => suspects(Suspect::Drives),
-            Kind::Unwritable => is_critical && is_write,
-            Kind::Redundancy => is_critical && !is_write,
-            Kind::Requests => effect.machines == self.machines,
+            CauseKind::OfflineDrive | CauseKind::SlowStorage => suspects(Suspect::Drives),
+            CauseKind::Unwritable => is_critical && is_write,
+            CauseKind::Redundancy => is_critical && !is_write,
+            CauseKind::Requests => effect.machines == self.machines,
             _ => false,
         }
     }
 }
 
-impl Kind {
-    const fn is_of_database(self) -> bool {
+impl CauseKind {
+    const fn concerns_database(self) -> bool {
         matches!(
             self,
             Self::DatabaseFault
@@ -282,7 +294,7 @@ impl Kind {
         )
     }
 
-    const fn is_of_drive(self) -> bool {
+    const fn concerns_drive(self) -> bool {
         matches!(
             self,
             Self::OfflineDrive | Self::UnwritableDrive | Self::DamagedDrive
@@ -290,59 +302,59 @@ impl Kind {
     }
 }
 
-fn kind(facts: &Facts, finding: &Finding) -> Kind {
+fn kind(facts: &Facts, finding: &Finding) -> CauseKind {
     let subject = &finding.subject;
     let is_named =
         |it: &&Drive| subject.nodes.contains(&it.node) && subject.folders.contains(&it.path);
     let mut drives = facts.drives.iter().filter(is_named);
     let has_full_database = facts.database.iter().any(|it| disks::count_full(it) > 0);
     match finding.code {
-        _ if finding.severity == Severity::Info => Kind::Other,
-        Code::DatabaseEmpty | Code::ReconcilePending => Kind::LostMetadata,
-        Code::DatabaseSpaceLow if has_full_database => Kind::DatabaseFault,
+        _ if finding.severity == Severity::Info => CauseKind::Other,
+        Code::DatabaseEmpty | Code::ReconcilePending => CauseKind::LostMetadata,
+        Code::DatabaseSpaceLow if has_full_database => CauseKind::DatabaseFault,
         Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::SeveralDatabaseLeaders => {
-            Kind::DatabaseOutage
+            CauseKind::DatabaseOutage
         }
         // If an unsafe PostgreSQL setting blocks writes, that is a cause in itself. Otherwise this
         // finding is a symptom: a commit may time out because of another server's fault.
-        Code::MetadataReadOnly if database::has_unsafe_setting(facts) => Kind::DatabaseOutage,
-        Code::RegionOffline => Kind::Region,
-        Code::ProcessRestarting => Kind::Crashes,
-        Code::ZoneOffline | Code::NodeOffline if is_reached(facts, &subject.nodes) => {
-            Kind::Unreached
+        Code::MetadataReadOnly if database::has_unsafe_setting(facts) => CauseKind::DatabaseOutage,
+        Code::RegionOffline => CauseKind::Region,
+        Code::ProcessRestarting => CauseKind::Crashes,
+        Code::ZoneOffline | Code::NodeOffline if is_reached_remotely(facts, &subject.nodes) => {
+            CauseKind::UnreachableNodes
         }
-        Code::ZoneOffline | Code::NodeOffline => Kind::Outage,
-        Code::ProcessCutOff => Kind::Link,
-        Code::DriveOffline | Code::DriveConflict => Kind::OfflineDrive,
-        Code::DriveReadOnly => Kind::UnwritableDrive,
+        Code::ZoneOffline | Code::NodeOffline => CauseKind::NodeOutage,
+        Code::ProcessCutOff => CauseKind::BrokenLink,
+        Code::DriveOffline | Code::DriveConflict => CauseKind::OfflineDrive,
+        Code::DriveReadOnly => CauseKind::UnwritableDrive,
         Code::SpaceLow if drives.any(|it| !it.state.is_online_or_draining()) => {
-            Kind::UnwritableDrive
+            CauseKind::UnwritableDrive
         }
-        Code::DriveDamaged | Code::DriveRolledBack => Kind::DamagedDrive,
+        Code::DriveDamaged | Code::DriveRolledBack => CauseKind::DamagedDrive,
         Code::ProcessOffline
         | Code::ClockSkewed
         | Code::AuditLogFailing
         | Code::MasterKeyMissing
-        | Code::KeyServiceFailing => Kind::Process,
-        Code::NodeSlow | Code::DriveSlow => Kind::SlowStorage,
+        | Code::KeyServiceFailing => CauseKind::Process,
+        Code::NodeSlow | Code::DriveSlow => CauseKind::SlowStorage,
         Code::DatabaseServerOffline
         | Code::DatabaseStandbyBehind
         | Code::DatabaseStandbyMissing
-        | Code::SingleSite => Kind::DatabaseServer,
+        | Code::SingleSite => CauseKind::DatabaseServer,
         Code::MetadataUnavailable | Code::MetadataReadOnly | Code::DatabaseSlow => {
-            Kind::DatabaseSymptom
+            CauseKind::DatabaseSymptom
         }
-        Code::NoFailover | Code::FailoverAtRisk => Kind::Failover,
-        Code::NoGateway | Code::NoWorker => Kind::NoProcess,
+        Code::NoFailover | Code::FailoverAtRisk => CauseKind::Failover,
+        Code::NoGateway | Code::NoWorker => CauseKind::NoProcess,
         Code::WritesUnavailable | Code::PolicyUnwritable | Code::JournalDegraded => {
-            Kind::Unwritable
+            CauseKind::Unwritable
         }
         Code::ObjectsUnreadable
         | Code::RedundancyReduced
         | Code::RedundancyUnknown
         | Code::ObjectsMisplaced
-        | Code::RestorePointIncomplete => Kind::Redundancy,
-        Code::ReadsFailing | Code::WritesFailing | Code::AddressUnreachable => Kind::Requests,
+        | Code::RestorePointIncomplete => CauseKind::Redundancy,
+        Code::ReadsFailing | Code::WritesFailing | Code::AddressUnreachable => CauseKind::Requests,
         Code::WorkerFailing
         | Code::StatusIncomplete
         | Code::NoRecoveryPoint
@@ -350,22 +362,22 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         | Code::ReplicationBehind
         | Code::SafePointBehind
         | Code::SnapshotCopyBehind
-        | Code::HistoryLate => Kind::Background,
+        | Code::HistoryLate => CauseKind::Background,
         Code::DatabaseSettings | Code::DatabaseInOneRegion | Code::DatabaseLarge => {
-            Kind::DatabaseSetup
+            CauseKind::DatabaseSetup
         }
         // Running out of transaction ids is critical days before writes stop. Until they do, it
         // must not be shown as the cause of another outage.
-        Code::DatabaseWraparound if !age::stops_writes(facts) => Kind::DatabaseRisk,
-        code if !code.to_string().starts_with("database-") => Kind::Other,
-        _ if finding.severity == Severity::Critical => Kind::DatabaseFault,
-        _ => Kind::DatabaseRisk,
+        Code::DatabaseWraparound if !age::stops_writes(facts) => CauseKind::DatabaseRisk,
+        code if !code.to_string().starts_with("database-") => CauseKind::Other,
+        _ if finding.severity == Severity::Critical => CauseKind::DatabaseFault,
+        _ => CauseKind::DatabaseRisk,
     }
 }
 
 /// Returns whether a process on another machine reaches all of `nodes`. A process on a node's own
 /// machine does not count, because it needs no network.
-fn is_reached(facts: &Facts, nodes: &[String]) -> bool {
+fn is_reached_remotely(facts: &Facts, nodes: &[String]) -> bool {
     facts.online_processes().into_iter().any(|process| {
         let machine = facts.machine_of_row(process);
         !nodes.iter().any(|it| it == machine) && is_subset(nodes, &process.reaches)

@@ -24,7 +24,7 @@ use holdfast_metadata::recovery::journal::JournalState;
 use holdfast_metadata::{DatabaseProbe, Failover, ServerProbe, ServerState};
 
 use super::facts::Facts;
-use super::text::listed;
+use super::text::format_names;
 use crate::storage::drives::below_quorum::stopped_journal_advice;
 
 /// Maximum lag of a standby: four segments of PostgreSQL's log, far more than a healthy standby
@@ -120,7 +120,7 @@ fn no_standby(facts: &Facts, servers: &[DatabaseStatus]) -> Option<Finding> {
                  the setting lists, or correct a wrong name in it.",
                 leader.name,
                 vitals.standby_names,
-                listed(standbys)
+                format_names(standbys)
             ),
             None => "Start a standby, and check its log and the network to the leader.".to_owned(),
         };
@@ -297,7 +297,7 @@ fn several_leaders(facts: &Facts) -> Option<Finding> {
     let next_step = match only_confirmed_leader(probe) {
         Some(leader) => format!(
             "Stop PostgreSQL on {}, and keep its files. All standbys follow {leader}, so only that server has the acknowledged writes.",
-            listed(&Vec::from_iter(leaders.iter().filter(|it| **it != leader)))
+            format_names(&Vec::from_iter(leaders.iter().filter(|it| **it != leader)))
         ),
         None => "Query each server's timeline with `SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)`. After a failover, stop the \
                  former leader, which has the lower one. If a standby was promoted by mistake and Holdfast never wrote to it, stop \
@@ -309,7 +309,7 @@ fn several_leaders(facts: &Facts) -> Option<Finding> {
         Code::SeveralDatabaseLeaders,
         format!(
             "several PostgreSQL servers are leaders: {}",
-            listed(&leaders)
+            format_names(&leaders)
         ),
         "Holdfast uses only the one that was promoted last, and none if that is undecided.",
         next_step,

@@ -1,8 +1,8 @@
 //! Gathers [`Facts`]: the snapshot of the store's state from which the findings are computed. A
 //! *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and the
-//! next step. Gathering takes at most [`QUERY_LIMIT`], even if a component hangs.
+//! next step. Gathering takes at most [`QUERY_TIMEOUT`], even if a component hangs.
 //!
-//! The snapshot has three parts: what this process observes directly, [`Records`] from the
+//! The snapshot has three parts: what this process observes directly, [`MetadataFacts`] from the
 //! metadata, and [`Background`] results that only a worker has.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -35,7 +35,7 @@ use holdfast_workers::placement::drain::drained_drives;
 use holdfast_workers::{Risk, WorkerConfig};
 
 use super::access_policies::{PolicyFacts, PolicySource};
-use super::database::restore_points::Losses;
+use super::database::restore_points::LossEvidence;
 use super::history::{HistoryFacts, HistorySource};
 use super::links::LinkFacts;
 use super::processes::peers::PeerFacts;
@@ -45,7 +45,7 @@ use crate::alerts::message::Webhook;
 use crate::catalog::AdminFacts;
 use crate::settings::master_keys::keeper::MasterKeys;
 use crate::status::outcomes::Reports;
-use crate::status::sampled::{QUERY_LIMIT, Sampled};
+use crate::status::sampled::{QUERY_TIMEOUT, Sampled};
 use crate::status::unreadable::{Availability, AvailabilitySource};
 use crate::status::writability::{PolicyCache, Writability};
 
@@ -92,14 +92,14 @@ pub(crate) struct Facts {
     pub(crate) journal: Option<JournalStatus>,
     pub(crate) clock: ClockStatus,
     /// The facts from the metadata, or the reason why they could not be read in time.
-    pub(crate) records: Result<Records, String>,
+    pub(crate) records: Result<MetadataFacts, String>,
     /// The facts from background work. `None` for an unauthenticated caller, and in a gateway.
     pub(crate) background: Option<Background>,
 }
 
 /// Facts from the metadata.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Records {
+pub(crate) struct MetadataFacts {
     pub(crate) alert_failure: Option<Failure>,
     pub(crate) processes: Vec<ProcessHeartbeat>,
     pub(crate) added_regions: Vec<Region>,
@@ -124,7 +124,7 @@ pub(crate) struct Records {
     /// The recovery drills, by region.
     pub(crate) drills: BTreeMap<String, DrillRecord>,
     pub(crate) oldest_transaction: Option<OldestTransaction>,
-    pub(crate) losses: Losses,
+    pub(crate) losses: LossEvidence,
 }
 
 /// Facts from the background work of this region.
@@ -154,7 +154,7 @@ pub(crate) struct Background {
     pub(crate) links: LinkFacts,
     pub(crate) access_policies: PolicyFacts,
     /// The findings that `holdfast server` produced at startup.
-    pub(crate) of_start: Vec<holdfast_admin_api::findings::Finding>,
+    pub(crate) startup_findings: Vec<holdfast_admin_api::findings::Finding>,
     pub(crate) passed_denies: BypassedDenies,
     /// By drive, the fragments that were moved elsewhere and await their deletion.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
@@ -166,7 +166,7 @@ pub(crate) struct Background {
 /// State that only the findings need.
 pub struct Sources {
     /// The findings that the process produced at startup.
-    pub of_start: parking_lot::Mutex<Vec<holdfast_admin_api::findings::Finding>>,
+    pub startup_findings: parking_lot::Mutex<Vec<holdfast_admin_api::findings::Finding>>,
     pub(super) timer: RepairTimer,
     /// Set if this process posts alerts.
     pub(crate) webhook: OnceLock<Arc<Webhook>>,
@@ -186,7 +186,7 @@ impl Sources {
     pub fn start(drives: &Arc<dyn FragmentStore>, config: &WorkerConfig) -> Self {
         Self {
             timer: RepairTimer::start(drives),
-            of_start: parking_lot::Mutex::default(),
+            startup_findings: parking_lot::Mutex::default(),
             webhook: OnceLock::new(),
             availability: AvailabilitySource::default(),
             drive_gone_seconds: config.drive_gone_seconds,
@@ -202,7 +202,7 @@ impl Sources {
 }
 
 /// The parts of a gateway or worker that facts are read from.
-pub(crate) struct Observer<'a> {
+pub(crate) struct FactCollector<'a> {
     pub(crate) process: &'a AdminFacts,
     pub(crate) metadata: &'a Metadata,
     /// The drives of all regions.
@@ -216,18 +216,18 @@ pub(crate) struct Observer<'a> {
     pub(crate) kms_failure: &'a RecentFailure,
 }
 
-impl Observer<'_> {
+impl FactCollector<'_> {
     pub(crate) async fn gather(self) -> Facts {
         let (metadata, store, drives) = (self.metadata, self.nodes, self.drives);
         let (database, records, writability) = tokio::join!(
-            metadata.probe_database(QUERY_LIMIT),
-            tokio::time::timeout(QUERY_LIMIT, Records::read(metadata)),
+            metadata.probe_database(QUERY_TIMEOUT),
+            tokio::time::timeout(QUERY_TIMEOUT, MetadataFacts::read(metadata)),
             self.policies
                 .writability(metadata, self.process.layout, &drives),
         );
         let records = match records {
             Ok(records) => records.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no response in {} s", QUERY_LIMIT.as_secs())),
+            Err(_) => Err(format!("no response in {} s", QUERY_TIMEOUT.as_secs())),
         };
         let is_reached = |drive: &&Drive| store.is_some_and(|it| !it.may_be_lost(drive.id));
         let reached_by_others = drives.iter().filter(is_reached).map(|it| it.node.clone());
@@ -266,7 +266,7 @@ impl Observer<'_> {
     }
 }
 
-impl Records {
+impl MetadataFacts {
     /// Reads the records. The queries run concurrently, because each may cost a round trip to
     /// another region.
     async fn read(metadata: &Metadata) -> Result<Self, MetadataError> {
@@ -299,7 +299,7 @@ impl Records {
             metadata.region_journals(),
             metadata.drills(),
             metadata.oldest_transaction(),
-            Losses::read(metadata),
+            LossEvidence::read(metadata),
             metadata.mark_records(),
             metadata.drive_records(),
         );

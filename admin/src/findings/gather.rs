@@ -10,11 +10,11 @@ use holdfast_gateway::access::passed_denies;
 use holdfast_metadata::regions::Lags;
 use holdfast_types::{Drive, FragmentStore as _};
 
-use super::facts::{Background, Facts, Observer};
+use super::facts::{Background, FactCollector, Facts};
 use super::links::LinkFacts;
 use crate::settings::master_keys::secrets;
 use crate::state::Admin;
-use crate::status::sampled::QUERY_LIMIT;
+use crate::status::sampled::QUERY_TIMEOUT;
 
 impl Admin {
     /// Returns the drives of all regions, as this process sees them.
@@ -38,8 +38,8 @@ impl Admin {
         }
     }
 
-    pub(crate) fn observer(&self) -> Observer<'_> {
-        Observer {
+    pub(crate) fn fact_collector(&self) -> FactCollector<'_> {
+        FactCollector {
             process: &self.facts,
             metadata: &self.metadata,
             drives: self.drives_of_all_regions(),
@@ -54,7 +54,7 @@ impl Admin {
 
     /// Gathers all facts, including those of the background work.
     pub(crate) async fn gather_facts(&self) -> Facts {
-        let (facts, background) = tokio::join!(self.observer().gather(), self.background());
+        let (facts, background) = tokio::join!(self.fact_collector().gather(), self.background());
         Facts {
             background: Some(background),
             ..facts
@@ -63,24 +63,24 @@ impl Admin {
 
     async fn background(&self) -> Background {
         let (sources, metadata) = (&self.findings, self.metadata.clone());
-        let secret_warnings = sources.secret_warnings.get(QUERY_LIMIT, async move {
+        let secret_warnings = sources.secret_warnings.get(QUERY_TIMEOUT, async move {
             let report = metadata.secrets_report().await;
             report.map(|report| secrets::warnings(&report))
         });
         let passed_denies = sources
             .passed_denies
-            .get(QUERY_LIMIT, passed_denies(self.metadata.clone()));
+            .get(QUERY_TIMEOUT, passed_denies(self.metadata.clone()));
         let access_policies = sources
             .access_policies
             .read(&self.metadata, &self.facts.first_region);
         let history = sources.history.read(&self.metadata);
         let links = sources.links.get(
-            QUERY_LIMIT,
+            QUERY_TIMEOUT,
             LinkFacts::read(self.metadata.clone(), self.links.clone()),
         );
         let metadata = self.metadata.clone();
         let old_copies = async move { metadata.old_copies().await };
-        let old_copies = sources.old_copies.get(QUERY_LIMIT, old_copies);
+        let old_copies = sources.old_copies.get(QUERY_TIMEOUT, old_copies);
         let (
             availability,
             access_policies,
@@ -109,21 +109,21 @@ impl Admin {
             offline_seconds: sources.timer.offline_seconds(),
             drive_gone_seconds: sources.drive_gone_seconds,
             zone_gone_seconds: sources.zone_gone_seconds,
-            blocked_fragments: self.upkeep.repair.status().blocked,
+            blocked_fragments: self.maintenance_control.repair.status().blocked,
             unchecked_drives: self.metrics.inventory.borrow().unchecked.clone(),
             wrong_parity: self.metrics.parity.borrow().wrong,
             slow_drives_ms: self.metrics.blobs.slow_drives(),
             damaged_writes: self.metrics.samples.borrow().failed,
             lags,
             access_policies,
-            of_start: sources.of_start.lock().clone(),
+            startup_findings: sources.startup_findings.lock().clone(),
             history,
             links,
             passed_denies,
             old_copies,
             secret_warnings,
             sample_ages_seconds: self.sample_ages_seconds(),
-            workers: self.upkeep.workers(),
+            workers: self.maintenance_control.workers(),
         }
     }
 
@@ -133,6 +133,6 @@ impl Admin {
         }
         let metadata = self.metadata.clone();
         let query = async move { metadata.lags().await };
-        self.metrics.lag.get(QUERY_LIMIT, query).await
+        self.metrics.lag.get(QUERY_TIMEOUT, query).await
     }
 }

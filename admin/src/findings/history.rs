@@ -20,10 +20,10 @@ use holdfast_types::Region;
 use parking_lot::Mutex;
 
 use super::facts::Facts;
-use super::safe_points::{self, PointFacts};
-use super::text::listed;
+use super::safe_points::{self, SafePointFacts};
+use super::text::format_names;
 use crate::snapshots;
-use crate::status::sampled::{QUERY_LIMIT, Sampled};
+use crate::status::sampled::{QUERY_TIMEOUT, Sampled};
 
 /// Time after which a cut is late. A cut normally takes about a second, and a failover of the
 /// worker's lease takes less than this limit.
@@ -44,7 +44,7 @@ pub(crate) struct HistoryFacts {
     /// The buckets that wait for a cut, each with a lower bound of the wait in milliseconds.
     pub(crate) due_cuts: Vec<(String, u64)>,
     pub(crate) pending_copies: Vec<PendingCopy>,
-    pub(crate) points: PointFacts,
+    pub(crate) points: SafePointFacts,
 }
 
 impl HistoryFacts {
@@ -76,12 +76,12 @@ pub(super) struct HistorySource {
     pub(super) histories: Sampled<HistoryFacts>,
     /// Cached separately, because these queries may be so slow that they can run only rarely.
     pub(super) copies: Sampled<Vec<PendingCopy>>,
-    pub(super) points: Sampled<PointFacts>,
+    pub(super) points: Sampled<SafePointFacts>,
     /// Waits for cuts, keyed by the bucket and the time of its last cut.
-    due_cuts: Arc<Waits<(String, Option<u64>)>>,
+    due_cuts: Arc<WaitTracker<(String, Option<u64>)>>,
     /// Waits for copies, keyed by the bucket, the region and the cut of the newest snapshot that is
     /// complete there.
-    pending_copies: Arc<Waits<(String, Region, Option<u64>)>>,
+    pending_copies: Arc<WaitTracker<(String, Region, Option<u64>)>>,
 }
 
 impl HistorySource {
@@ -89,10 +89,10 @@ impl HistorySource {
         let histories = read_histories(metadata.clone(), Arc::clone(&self.due_cuts));
         let copies = read_copies(metadata.clone(), Arc::clone(&self.pending_copies));
         let (facts, pending_copies, points) = tokio::join!(
-            self.histories.get(QUERY_LIMIT, histories),
-            self.copies.get(QUERY_LIMIT, copies),
+            self.histories.get(QUERY_TIMEOUT, histories),
+            self.copies.get(QUERY_TIMEOUT, copies),
             self.points
-                .get(QUERY_LIMIT, safe_points::read(metadata.clone())),
+                .get(QUERY_TIMEOUT, safe_points::read(metadata.clone())),
         );
         HistoryFacts {
             pending_copies,
@@ -104,7 +104,7 @@ impl HistorySource {
 
 async fn read_histories(
     metadata: Metadata,
-    waits: Arc<Waits<(String, Option<u64>)>>,
+    waits: Arc<WaitTracker<(String, Option<u64>)>>,
 ) -> Result<HistoryFacts, MetadataError> {
     let now_ms = metadata.clock_status().shown_ms;
     let histories = snapshots::history::all(&metadata).await?;
@@ -139,7 +139,7 @@ fn is_cut_due(history: &History, now_ms: u64) -> bool {
 
 async fn read_copies(
     metadata: Metadata,
-    waits: Arc<Waits<(String, Region, Option<u64>)>>,
+    waits: Arc<WaitTracker<(String, Region, Option<u64>)>>,
 ) -> Result<Vec<PendingCopy>, MetadataError> {
     if metadata.regions().await?.is_empty() {
         return Ok(Vec::new());
@@ -198,15 +198,15 @@ fn pending_since(history: &History, snapshots: &[Snapshot], now_ms: u64) -> BTre
 
 /// When each pending cut or copy was first seen. The key includes the last completed work, so any
 /// progress gives a new key and restarts the measurement.
-struct Waits<K>(Mutex<BTreeMap<K, u64>>);
+struct WaitTracker<K>(Mutex<BTreeMap<K, u64>>);
 
-impl<K> Default for Waits<K> {
+impl<K> Default for WaitTracker<K> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Ord + Clone> Waits<K> {
+impl<K: Ord + Clone> WaitTracker<K> {
     /// Records the current waits, each with the earliest start time known to the caller. Returns
     /// their durations.
     fn observe(&self, current: impl IntoIterator<Item = (K, u64)>, now_ms: u64) -> Vec<(K, u64)> {
@@ -303,7 +303,7 @@ fn late_copies(history: &HistoryFacts, region: &Region) -> Option<Finding> {
 pub(super) fn buckets(names: &[&str]) -> String {
     match names {
         [name] => format!("bucket {name}"),
-        _ => format!("buckets {}", listed(names)),
+        _ => format!("buckets {}", format_names(names)),
     }
 }
 
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn a_wait_counts_from_its_first_observation_until_there_is_progress() {
-        let waits = Waits::default();
+        let waits = WaitTracker::default();
         assert_eq!(waits.observe([("cut 1", 100)], 100), [("cut 1", 0)]);
         assert_eq!(waits.observe([("cut 1", 170)], 170), [("cut 1", 70)]);
         assert_eq!(waits.observe([("cut 2", 200)], 200), [("cut 2", 0)]);

@@ -31,12 +31,12 @@ pub(crate) struct LinkFacts {
     /// difference, is a key that differs from the source and waits for the operator's choice.
     pub(crate) import_differences: Vec<(String, u64)>,
     /// The volumes on which MinIO has been started again since they were copied.
-    pub(crate) used_volumes: BTreeSet<String>,
+    pub(crate) changed_volumes: BTreeSet<String>,
     /// The buckets that are missing from their MinIO volume, each with whether it can be served
     /// without the volume.
     pub(crate) lost_sources: Vec<(String, bool)>,
     /// The buckets on whose volume MinIO has run again during their import.
-    pub(crate) returned: BTreeSet<String>,
+    pub(crate) minio_rerun_buckets: BTreeSet<String>,
     pub(crate) release: ReleaseOutlook,
 }
 
@@ -55,9 +55,9 @@ impl LinkFacts {
         let of_volumes = minio_volume::volume_imports(&metadata, &imports).await?;
         Ok(Self {
             import_differences,
-            returned: minio_volume::returned(&imports),
+            minio_rerun_buckets: minio_volume::minio_rerun_buckets(&imports),
             release: engine.release_outlook(&imports).await?,
-            used_volumes: minio_volume::used_volumes(&of_volumes).await,
+            changed_volumes: minio_volume::changed_volumes(&of_volumes).await,
             lost_sources: minio_volume::lost_sources(of_volumes).await,
             routes: routes.into_iter().map(route_view).collect(),
             imports: imports.into_iter().map(import_view).collect(),

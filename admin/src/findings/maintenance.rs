@@ -12,7 +12,7 @@ use holdfast_admin_api::units::duration;
 use holdfast_metadata::cluster::clock_guard::ClockDoubt;
 
 use super::facts::Facts;
-use super::text::listed;
+use super::text::format_names;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -80,7 +80,10 @@ pub(super) fn failing_workers(facts: &Facts) -> Vec<Finding> {
 fn failure_finding(names: &[&str], error: &str) -> Finding {
     let (workers_named, subject) = match names {
         [name] => (format!("worker {name}"), worker_subject(name)),
-        _ => (format!("workers {}", listed(names)), Subject::default()),
+        _ => (
+            format!("workers {}", format_names(names)),
+            Subject::default(),
+        ),
     };
     Finding::new(
         Warning,

@@ -56,7 +56,7 @@ pub(super) async fn volume_imports(
 
 /// Returns the addresses of the volumes that MinIO has changed since this store last copied from
 /// them.
-pub(super) async fn used_volumes(imports: &[VolumeImport]) -> BTreeSet<String> {
+pub(super) async fn changed_volumes(imports: &[VolumeImport]) -> BTreeSet<String> {
     let mut known = BTreeSet::new();
     for it in imports {
         for stamp in it.users_activity.iter().chain([&it.activity]) {
@@ -76,13 +76,13 @@ pub(super) async fn used_volumes(imports: &[VolumeImport]) -> BTreeSet<String> {
 }
 
 /// Returns the buckets on whose volume MinIO has run again during their import.
-pub(super) fn returned(imports: &[Import]) -> BTreeSet<String> {
+pub(super) fn minio_rerun_buckets(imports: &[Import]) -> BTreeSet<String> {
     let has_returned = |it: &&Import| {
         let facts = it.job.source.volume.as_ref();
         facts.is_some_and(|it| it.returned_ms.is_some())
     };
-    let returned = imports.iter().filter(has_returned);
-    returned.map(|it| it.name.clone()).collect()
+    let minio_rerun_buckets = imports.iter().filter(has_returned);
+    minio_rerun_buckets.map(|it| it.name.clone()).collect()
 }
 
 /// Returns the imported buckets that are missing from their volume, each with whether it can be
@@ -148,7 +148,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         .iter()
         .filter(|it| it.source_is_volume)
         .collect();
-    let mut findings = Vec::from_iter(links.used_volumes.iter().map(|folders| {
+    let mut findings = Vec::from_iter(links.changed_volumes.iter().map(|folders| {
         Finding::new(
             Warning,
             Code::MinioVolume,
@@ -161,12 +161,12 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings.extend(links.lost_sources.iter().map(lost_source));
     let open = links.import_differences.iter().filter(|it| it.1 > 0);
     findings.extend(
-        open.filter(|it| links.returned.contains(&it.0))
+        open.filter(|it| links.minio_rerun_buckets.contains(&it.0))
             .map(conflicts),
     );
     let unfit = imports.iter().filter(|it| it.missing_space_bytes > 0);
     let largest = unfit.max_by_key(|it| it.missing_space_bytes);
-    findings.extend(largest.map(|it| does_not_fit(it, &links.release)));
+    findings.extend(largest.map(|it| no_space_finding(it, &links.release)));
     if findings.is_empty()
         && let Some(next_step) = facts.advice_on_minio_files()
     {
@@ -193,13 +193,13 @@ impl Facts {
             }
             _ => "Keep them: they may have the only copy of the keys that are missing or differ.",
         };
-        Some(keep_files(&links.release).unwrap_or_else(|| next_step.to_owned()))
+        Some(keep_files_advice(&links.release).unwrap_or_else(|| next_step.to_owned()))
     }
 }
 
 /// Returns the advice to keep MinIO's files if drives are offline. The copies are then not fully
 /// redundant, and a release would fail.
-fn keep_files(release: &ReleaseOutlook) -> Option<String> {
+fn keep_files_advice(release: &ReleaseOutlook) -> Option<String> {
     let offline = release.offline_drives.as_ref()?;
     Some(format!(
         "Keep MinIO's files: {offline}, so they may be the only redundancy."
@@ -223,7 +223,7 @@ fn conflicts((bucket, open): &(String, u64)) -> Finding {
     )
 }
 
-fn does_not_fit(import: &ImportView, release: &ReleaseOutlook) -> Finding {
+fn no_space_finding(import: &ImportView, release: &ReleaseOutlook) -> Finding {
     let for_release = match release.space.map(|it| it.missing_bytes) {
         None => String::new(),
         Some(0) => ", but the space suffices for the release".to_owned(),
@@ -234,7 +234,7 @@ fn does_not_fit(import: &ImportView, release: &ReleaseOutlook) -> Finding {
         Code::MinioVolume,
         format!("bucket {} does not fit beside MinIO's files{for_release}", import.bucket),
         "It is served from MinIO's files, which are neither scrubbed nor repaired.",
-        keep_files(release).unwrap_or_else(|| format!(
+        keep_files_advice(release).unwrap_or_else(|| format!(
             "The release moves it one verified key at a time: `holdfast admin import release --all` shows the forecast, and changes \
              nothing. To keep MinIO's files beside a copy instead, add {} and run `holdfast admin import sync --all --delete`.",
             bytes(import.missing_space_bytes)

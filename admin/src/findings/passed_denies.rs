@@ -11,7 +11,7 @@ use holdfast_admin_api::findings::{Code, Finding};
 use super::facts::Facts;
 
 /// Maximum number of rules or forks that a finding names.
-const SHOWN: usize = 3;
+const MAX_SHOWN: usize = 3;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let Some(bypassed) = facts.background.as_ref().map(|it| &it.passed_denies) else {
@@ -46,8 +46,12 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 fn finding(causes: &[String], risk: &str, next_step: &str) -> Option<Finding> {
     let cause = match causes.len() {
         0 => return None,
-        1..=SHOWN => causes.join("; "),
-        all => format!("{} (and {} more)", causes[..SHOWN].join("; "), all - SHOWN),
+        1..=MAX_SHOWN => causes.join("; "),
+        all => format!(
+            "{} (and {} more)",
+            causes[..MAX_SHOWN].join("; "),
+            all - MAX_SHOWN
+        ),
     };
     Some(Finding::new(
         Warning,

@@ -20,7 +20,7 @@ use holdfast_admin_api::status::cluster::ProcessStatus;
 use holdfast_admin_api::units::duration;
 
 use super::facts::Facts;
-use super::text::listed;
+use super::text::format_names;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     if !facts.is_cluster || facts.records.is_err() {
@@ -121,7 +121,7 @@ fn mixed_versions(facts: &Facts, processes: &[ProcessStatus]) -> Option<Finding>
     }
     let described = versions
         .iter()
-        .map(|(version, names)| format!("{version} ({})", listed(names)));
+        .map(|(version, names)| format!("{version} ({})", format_names(names)));
     (versions.len() > 1).then(|| {
         Finding::new(
             Warning,

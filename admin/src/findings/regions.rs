@@ -12,8 +12,8 @@ use holdfast_metadata::regions::{Lag, MAX_LOST_COUNTED};
 use holdfast_types::Region;
 
 use super::facts::Facts;
-use super::storage::availability::reads_without;
-use super::text::listed;
+use super::storage::availability::read_risk_without;
+use super::text::format_names;
 use crate::regions::metadata_loss::{MANAGED_REGION, is_stretched};
 
 /// A copy that has been pending for longer than this is late, even if its bucket sets no limit on
@@ -108,11 +108,11 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
     let nodes: Vec<String> = nodes.map(|node| node.name.clone()).collect();
     let mut cause = format!(
         "region {region} is offline: none of its storage nodes responds ({})",
-        listed(&nodes)
+        format_names(&nodes)
     );
     let others = other_offline_parts(facts, region);
     if !others.is_empty() {
-        cause.push_str(&format!("; also offline there: {}", listed(&others)));
+        cause.push_str(&format!("; also offline there: {}", format_names(&others)));
     }
     let restore = "Start its storage nodes, or restore the network to them.";
     let down_ms = facts.declared_down_ms(region);
@@ -122,11 +122,14 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
             "Writes in this region fail. Objects without a copy in another region can't be read."
                 .to_owned()
         }
-        false => reads_without(facts, region),
+        false => read_risk_without(facts, region),
     };
     let lags = lags(facts, region);
     if !lags.is_empty() {
-        risk.push_str(&format!(" Not copied to {region} yet: {}.", amount(&lags)));
+        risk.push_str(&format!(
+            " Not copied to {region} yet: {}.",
+            describe_backlog(&lags)
+        ));
     }
     for reason in &facts.writability.waiting_for_regions {
         risk.push_str(&format!(" Blocked: {reason}."));
@@ -196,9 +199,9 @@ fn backlog(facts: &Facts, region: &Region) -> Option<Finding> {
         let waited = oldest_ms.map(|it| format!(" and {}", facts.age(it)));
         let cause = format!(
             "replication to region {region} is behind by {}{}; late buckets: {}",
-            amount(&lags),
+            describe_backlog(&lags),
             waited.unwrap_or_default(),
-            listed(&late)
+            format_names(&late)
         );
         let next_step = format!(
             "`holdfast admin replication status` shows the backlog. `holdfast admin worker list` in \
@@ -257,7 +260,7 @@ fn about(lags: &[&Lag]) -> &'static str {
     }
 }
 
-fn amount(lags: &[&Lag]) -> String {
+fn describe_backlog(lags: &[&Lag]) -> String {
     let blobs = count(lags.iter().map(|lag| lag.blobs).sum(), "blob");
     format!(
         "{}{blobs} ({})",

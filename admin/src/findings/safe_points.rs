@@ -17,11 +17,11 @@ use super::facts::Facts;
 use super::history::buckets;
 
 /// Age at which a safe point is late. The replication backlog's finding explains most late points.
-const LATE_MS: u64 = 3_600_000;
+const LATE_AFTER_MS: u64 = 3_600_000;
 
 /// The ages of the safe points, and the points that need attention.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PointFacts {
+pub(crate) struct SafePointFacts {
     /// The bucket, region and age in milliseconds of each existing point.
     pub(crate) ages: Vec<(String, Region, u64)>,
     /// The same values for the late points.
@@ -33,8 +33,8 @@ pub(crate) struct PointFacts {
     pub(crate) partly_forgotten: Vec<Region>,
 }
 
-pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError> {
-    let mut facts = PointFacts::default();
+pub(super) async fn read(metadata: Metadata) -> Result<SafePointFacts, MetadataError> {
+    let mut facts = SafePointFacts::default();
     if metadata.regions().await?.is_empty() {
         return Ok(facts);
     }
@@ -54,7 +54,11 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
         let age_ms = age_ms.filter(|_| !point.is_outdated).unwrap_or(0);
         if point.dropped_ms.is_some() {
             facts.dropped.push(point.bucket);
-        } else if age_ms >= LATE_MS && point.next_since_ms.is_none_or(|it| it + LATE_MS <= now_ms) {
+        } else if age_ms >= LATE_AFTER_MS
+            && point
+                .next_since_ms
+                .is_none_or(|it| it + LATE_AFTER_MS <= now_ms)
+        {
             facts.late.push((point.bucket, point.region, age_ms));
         }
     }
@@ -62,7 +66,7 @@ pub(super) async fn read(metadata: Metadata) -> Result<PointFacts, MetadataError
     Ok(facts)
 }
 
-pub(super) fn findings(points: &PointFacts, facts: &Facts) -> Vec<Finding> {
+pub(super) fn findings(points: &SafePointFacts, facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(dropped(points));
     findings.extend(points.partly_forgotten.iter().map(partly_forgotten));
     // While any region is offline, late points are not reported: points in every region may be
@@ -89,7 +93,7 @@ fn partly_forgotten(region: &Region) -> Finding {
     .about(Subject::region(region))
 }
 
-fn dropped(points: &PointFacts) -> Option<Finding> {
+fn dropped(points: &SafePointFacts) -> Option<Finding> {
     let names = Vec::from_iter(points.dropped.iter().map(String::as_str));
     (!names.is_empty()).then(|| {
         Finding::new(
@@ -103,7 +107,7 @@ fn dropped(points: &PointFacts) -> Option<Finding> {
     })
 }
 
-fn late(points: &PointFacts, region: &Region) -> Option<Finding> {
+fn late(points: &SafePointFacts, region: &Region) -> Option<Finding> {
     let late = points.late.iter().filter(|it| it.1 == *region);
     let age = duration(late.clone().map(|it| it.2).max()? / 1000);
     let names = Vec::from_iter(late.map(|it| it.0.as_str()));

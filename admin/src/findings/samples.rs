@@ -10,7 +10,7 @@ use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_admin_api::units::duration;
 
 use super::facts::Facts;
-use super::text::listed;
+use super::text::format_names;
 use crate::state::Admin;
 use crate::status::sampled::MAX_AGE;
 
@@ -44,7 +44,7 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
         Finding::new(
             Warning,
             Code::StatusIncomplete,
-            format!("parts of the status are outdated, because their queries are slow or fail: {}", listed(&outdated)),
+            format!("parts of the status are outdated, because their queries are slow or fail: {}", format_names(&outdated)),
             "Their numbers and findings may have changed since.",
             "Run `holdfast admin status` again. If this persists, check the load and the log of the database.",
         )

@@ -19,9 +19,9 @@ use holdfast_admin_api::units::{bytes, duration};
 use holdfast_types::{Drive, DriveState, Region};
 
 use super::facts::Facts;
-use super::processes::cut_off::is_running_unreached;
+use super::processes::cut_off::is_running_but_unreachable;
 use super::runbooks::runbook;
-use super::text::{listed, quoted};
+use super::text::{format_names, quoted};
 use redundancy::readability;
 
 /// Space is low when less than this fraction of a drive is free: one tenth.
@@ -100,7 +100,11 @@ fn outage(
     code: Code,
 ) -> Finding {
     let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
-    let (all, first, place) = (listed(&names), &nodes[0], elsewhere(facts, region));
+    let (all, first, place) = (
+        format_names(&names),
+        &nodes[0],
+        region_suffix(facts, region),
+    );
     let is_zone = code == Code::ZoneOffline;
     let cause = match is_zone {
         true => format!("zone {zone}{place} is offline ({all}): {}", first.reason),
@@ -112,10 +116,10 @@ fn outage(
     let drives = facts.drives.iter().filter(|it| names.contains(&it.node));
     let repair = match names.iter().any(|it| facts.reached_by_others.contains(it)) {
         true => " Other processes recently reached it; repair waits while they do.".to_owned(),
-        false => repair_start(facts, &drives.collect::<Vec<_>>(), is_zone),
+        false => repair_start_note(facts, &drives.collect::<Vec<_>>(), is_zone),
     };
     let drain = format!("`holdfast admin node drain {}`", quoted(&first.name));
-    let is_cut_off = names.iter().all(|it| is_running_unreached(facts, it));
+    let is_cut_off = names.iter().all(|it| is_running_but_unreachable(facts, it));
     let next_step = match names.len() {
         _ if is_cut_off => format!(
             "Holdfast still runs on {all}, so don't drain or replace it. Check the network to {all}, the firewall and the \
@@ -214,7 +218,11 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
     let folders: Vec<String> = drives.iter().map(|drive| drive.path.clone()).collect();
     let (host, node_option) = match facts.is_cluster {
         true => (
-            format!(" on node {}{}", first.node, elsewhere(facts, &first.region)),
+            format!(
+                " on node {}{}",
+                first.node,
+                region_suffix(facts, &first.region)
+            ),
             format!(" --node {}", quoted(&first.node)),
         ),
         false => Default::default(),
@@ -222,7 +230,7 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
     let (named, others) = match drives.len() {
         1 => (format!("drive {}{host} is", first.path), ""),
         _ => (
-            format!("drives {}{host} are", listed(&folders)),
+            format!("drives {}{host} are", format_names(&folders)),
             " Do the same for the other drives.",
         ),
     };
@@ -257,7 +265,7 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
                     .to_owned(),
             ),
             false => (
-                repair_start(facts, drives, false),
+                repair_start_note(facts, drives, false),
                 format!("{first_step} If the disk is dead, {replace}"),
             ),
         };
@@ -329,7 +337,7 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
 
 /// Returns a sentence, with a leading space, on when repair starts. It is empty if this process
 /// does not know.
-fn repair_start(facts: &Facts, drives: &[&Drive], is_zone: bool) -> String {
+fn repair_start_note(facts: &Facts, drives: &[&Drive], is_zone: bool) -> String {
     let is_here = drives.iter().all(|drive| drive.region == facts.region);
     let Some(background) = facts
         .background
@@ -401,7 +409,7 @@ fn writes(facts: &Facts) -> Option<Finding> {
 }
 
 /// Returns ` of region NAME`, or an empty string for this process's region.
-fn elsewhere(facts: &Facts, region: &Region) -> String {
+fn region_suffix(facts: &Facts, region: &Region) -> String {
     match *region == facts.region {
         true => String::new(),
         false => format!(" of region {region}"),

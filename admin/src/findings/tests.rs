@@ -22,7 +22,7 @@ use holdfast_workers::Risk;
 use uuid::Uuid;
 
 use super::evaluate;
-use super::facts::{Background, Facts, Records};
+use super::facts::{Background, Facts, MetadataFacts};
 use crate::status::writability::Writability;
 
 const NOW_MS: u64 = 1_000_000_000;
@@ -134,7 +134,7 @@ fn serve() -> Facts {
             expected_ms: NOW_MS,
             trusted_ms: NOW_MS,
         },
-        records: Ok(Records::default()),
+        records: Ok(MetadataFacts::default()),
         background: Some(Background {
             risk: Some(Risk::default()),
             drive_gone_seconds: 600,
@@ -301,7 +301,7 @@ impl Facts {
         });
     }
 
-    fn rows(&mut self) -> &mut Records {
+    fn rows(&mut self) -> &mut MetadataFacts {
         self.records.as_mut().unwrap()
     }
 

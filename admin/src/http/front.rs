@@ -32,7 +32,7 @@ use holdfast_net::server::RequestId;
 use holdfast_remote::RemoteStore;
 use holdfast_s3::sigv4::AmzDate;
 use holdfast_types::{FragmentStore as _, Layout, Region};
-use holdfast_workers::{Leases, MOVING, Notifier};
+use holdfast_workers::{Leases, MOVE_LEASE, Notifier};
 use http::header::{CACHE_CONTROL, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
@@ -44,7 +44,7 @@ pub use self::peer_watch::watch_peers;
 use self::peer_watch::{PeerReport, REPORT_QUERY};
 pub use self::waiting::WaitingFront;
 use crate::catalog::AdminFacts;
-use crate::findings::facts::Observer;
+use crate::findings::facts::FactCollector;
 use crate::http::auth::MAX_BODY_LEN;
 use crate::http::error::AdminError;
 use crate::http::listener::AdminService;
@@ -59,9 +59,9 @@ use crate::maintenance::workers::lease_holder;
 use crate::metrics;
 use crate::settings::https::Https;
 use crate::settings::master_keys::keeper::MasterKeys;
-use crate::status::outcomes::clocks::{REFUSING_MS, clock_ms};
+use crate::status::outcomes::clocks::{MAX_SIGNATURE_SKEW_MS, clock_ms};
 use crate::status::probes::{
-    health_response, metrics_response, observed, readiness_response, routine,
+    health_response, mark_routine, metrics_response, readiness_response, with_request_failures,
 };
 use crate::status::readiness::{readiness, with_audit, with_hold};
 use crate::status::writability::PolicyCache;
@@ -126,7 +126,7 @@ impl GatewayFront {
         {
             if head.method == Method::GET
                 && !head.headers.contains_key(FORWARDED)
-                && let Some(response) = self.gathered(route, &head).await
+                && let Some(response) = self.gather_from_peers(route, &head).await
             {
                 return response;
             }
@@ -135,7 +135,7 @@ impl GatewayFront {
         let own = match (head.uri.path(), unsigned_access) {
             (GetHealth::PATH, UnsignedAccess::Full) if head.uri.query() == Some(REPORT_QUERY) => {
                 let (id, service) = (self.id, self.facts.requests.public_report());
-                routine(json(StatusCode::OK, &PeerReport { id, service }))
+                mark_routine(json(StatusCode::OK, &PeerReport { id, service }))
             }
             (GetHealth::PATH, UnsignedAccess::Full) => match has_parameter(&head, "balancer") {
                 true => health_response(&self.balancer.view(&head)),
@@ -143,11 +143,11 @@ impl GatewayFront {
             },
             (GetReadiness::PATH, UnsignedAccess::Full | UnsignedAccess::Summary) => {
                 let has = |name| has_parameter(&head, name);
-                let observer = has("findings").then(|| self.observer());
+                let fact_collector = has("findings").then(|| self.fact_collector());
                 let (readiness, _) = self.readiness_and_layout(self.metadata.can_commit()).await;
                 let sources = (&self.facts.requests, &self.metadata);
-                let readiness = observed(readiness, sources, has("writes")).await;
-                readiness_response(readiness, unsigned_access, has("writes"), observer).await
+                let readiness = with_request_failures(readiness, sources, has("writes")).await;
+                readiness_response(readiness, unsigned_access, has("writes"), fact_collector).await
             }
             (GetMetrics::PATH, UnsignedAccess::Full) => metrics_response(metrics::gateway_page(
                 &self.facts,
@@ -182,11 +182,11 @@ impl GatewayFront {
         &self.catalog.catalog.audit
     }
 
-    pub(crate) fn observer(&self) -> Observer<'_> {
-        Observer {
+    pub(crate) fn fact_collector(&self) -> FactCollector<'_> {
+        FactCollector {
             process: &self.facts,
             metadata: &self.metadata,
-            drives: [self.drives.drives(), self.drives.drives_elsewhere()].concat(),
+            drives: [self.drives.drives(), self.drives.drives_in_other_regions()].concat(),
             nodes: Some(&self.drives),
             policies: &self.policies,
             master_keys: &self.master_keys,
@@ -200,7 +200,7 @@ impl GatewayFront {
     /// metadata accepts writes.
     async fn readiness_and_layout(&self, commits: Result<(), String>) -> (Readiness, Layout) {
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
-        let elsewhere = self.drives.drives_elsewhere();
+        let elsewhere = self.drives.drives_in_other_regions();
         let writability = self
             .policies
             .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
@@ -259,7 +259,8 @@ impl GatewayFront {
         );
         let is_for_all = choice == WorkerChoice::All;
         let is_verification = choice == WorkerChoice::Verifier;
-        let (mut unreached, mut first_response, mut may_know) = (String::new(), None, false);
+        let (mut unreached, mut first_response, mut may_have_missed_verifier) =
+            (String::new(), None, false);
         for seen in workers {
             if first_response.is_some() && seen.seen_ms_ago > HEARTBEAT_TIMEOUT_MS {
                 break;
@@ -277,15 +278,17 @@ impl GatewayFront {
                     first_response.get_or_insert(response);
                 }
                 Ok(response) if is_verification => {
-                    let (response, knows) = verification::knows(response).await?;
-                    if knows {
+                    let (response, has_run_verification) =
+                        verification::has_run_verification(response).await?;
+                    if has_run_verification {
                         return Ok(response);
                     }
                     first_response.get_or_insert(response);
                 }
                 Ok(response) => return Ok(response),
                 Err(ForwardError::NotSent(cause)) => {
-                    may_know |= is_verification && seen.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS;
+                    may_have_missed_verifier |=
+                        is_verification && seen.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS;
                     unreached.push_str(&format!("; {name} at {address}: {cause}"));
                 }
                 Err(ForwardError::Sent(cause)) => {
@@ -300,7 +303,7 @@ impl GatewayFront {
                 }
             }
         }
-        if let Some(response) = first_response.filter(|_| !may_know) {
+        if let Some(response) = first_response.filter(|_| !may_have_missed_verifier) {
             return Ok(response);
         }
         let cause = if unreached.is_empty() {
@@ -308,7 +311,7 @@ impl GatewayFront {
         } else {
             unreached
         };
-        let problem = match may_know {
+        let problem = match may_have_missed_verifier {
             true => "a worker that may have begun a verification can't be reached",
             false => "this request needs a worker, and none can be reached",
         };
@@ -321,7 +324,7 @@ fn lease_of(choice: WorkerChoice, (own, first): (&Region, &Region)) -> Option<St
     let region = Some(own).filter(|own| *own != first);
     match choice {
         WorkerChoice::Notifier => Some(Notifier::NAME.to_owned()),
-        WorkerChoice::Repairer => Some(Leases::regional_name(MOVING, region)),
+        WorkerChoice::Repairer => Some(Leases::regional_name(MOVE_LEASE, region)),
         WorkerChoice::Any | WorkerChoice::All | WorkerChoice::Verifier => None,
     }
 }
@@ -346,7 +349,8 @@ fn workers(
         let is_far = it.process.region.as_ref().unwrap_or(first) != own;
         let is_other = preferred != Some(it.process.name.as_str());
         let times = clock_ms(it).zip(signed_ms);
-        let would_refuse = times.is_some_and(|(own, signed)| own.abs_diff(signed) > REFUSING_MS);
+        let would_refuse =
+            times.is_some_and(|(own, signed)| own.abs_diff(signed) > MAX_SIGNATURE_SKEW_MS);
         (silent_ms, is_other, is_far, would_refuse, it.process.id)
     });
     processes

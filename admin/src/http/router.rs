@@ -157,7 +157,7 @@ where
         }
         incoming.audit_arguments(route.query);
         match watch_commits(handler(&scope, incoming)).await {
-            (reply, true) => reply.map_err(AdminError::after_commit),
+            (reply, true) => reply.map_err(AdminError::with_uncertain_outcome),
             (reply, false) => reply,
         }
     };

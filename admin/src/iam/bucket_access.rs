@@ -34,7 +34,7 @@ const MAX_ATTEMPTS: usize = 8;
 async fn show(catalog: &Catalog, call: &Call<api::GetBucketAccess>) -> Reply<BucketAccessView> {
     let bucket = context(catalog, &call.params.bucket).await?;
     authorize(catalog, call.caller()?, &bucket, "s3:GetBucketPolicy").await?;
-    let parts = stored(&bucket)?;
+    let parts = stored_policy(&bucket)?;
     Ok(BucketAccessView {
         policy: parts.rest.as_ref().map(ToString::to_string),
         ..view(&bucket, &parts, bucket.access.block)
@@ -49,8 +49,8 @@ async fn change(
     for _ in 0..MAX_ATTEMPTS {
         let bucket = context(catalog, name).await?;
         authorize(catalog, caller, &bucket, "s3:PutBucketPolicy").await?;
-        let old = stored(&bucket)?;
-        let new = edited(&bucket, &old, &request)?;
+        let old = stored_policy(&bucket)?;
+        let new = edited_policy(&bucket, &old, &request)?;
         let block = block_after(&bucket, &old, &new, &request)?;
         let mut result = view(&bucket, &new, block);
         if let Some(text) = request.policy.as_deref().filter(|it| !it.is_empty()) {
@@ -117,7 +117,11 @@ async fn check(
 }
 
 /// Returns the policy that results from applying `request` to `old`.
-fn edited(bucket: &BucketContext, old: &Parts, request: &BucketAccessRequest) -> Reply<Parts> {
+fn edited_policy(
+    bucket: &BucketContext,
+    old: &Parts,
+    request: &BucketAccessRequest,
+) -> Reply<Parts> {
     let name = &bucket.bucket.name;
     if bucket.holds_backups && !request.publish.is_empty() {
         return Err(AdminError::invalid(format!(
@@ -135,7 +139,7 @@ fn edited(bucket: &BucketContext, old: &Parts, request: &BucketAccessRequest) ->
                     "the policy has the statement HoldfastPublish; remove it, and publish its prefixes instead",
                 ));
             }
-            (new.rest, new.has_invisible) = (given.rest, given.has_invisible);
+            (new.rest, new.has_invisible_chars) = (given.rest, given.has_invisible_chars);
         }
     }
     for prefix in &request.unpublish {
@@ -227,7 +231,7 @@ fn view(bucket: &BucketContext, parts: &Parts, block: PublicAccessBlock) -> Buck
     }
 }
 
-fn stored(bucket: &BucketContext) -> Reply<Parts> {
+fn stored_policy(bucket: &BucketContext) -> Reply<Parts> {
     let split = |text| Parts::split(&bucket.bucket.name, text);
     bucket
         .policy_text

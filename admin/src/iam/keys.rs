@@ -89,7 +89,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
     check_description(&request.description)?;
     let policy = policy_of(request.s3_only, request.read_only, &request.buckets)?;
     if let Some(policy) = &policy {
-        refuse_readers_of_backups(catalog, policy).await?;
+        refuse_backup_readers(catalog, policy).await?;
     }
     let policy =
         policy.map(|policy| serde_json::to_string(&policy).expect("a policy is plain data"));
@@ -129,10 +129,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
 }
 
 /// Refuses a limited key that could read a metadata backup, which contains the secrets of all keys.
-async fn refuse_readers_of_backups(
-    catalog: &Catalog,
-    policy: &KeyPolicy,
-) -> Result<(), AdminError> {
+async fn refuse_backup_readers(catalog: &Catalog, policy: &KeyPolicy) -> Result<(), AdminError> {
     for backup in catalog.metadata.backups().await? {
         let object = backup.place.strip_prefix("s3://").unwrap_or_default();
         let bucket = object.split('/').next().unwrap_or_default();

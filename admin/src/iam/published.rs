@@ -24,7 +24,7 @@ pub(super) struct Parts {
     pub(super) rest: Option<Value>,
     /// Whether the original document has invisible characters that are not escaped. If it has none,
     /// any that it wrote as escapes are escaped again when it is written back.
-    pub(super) has_invisible: bool,
+    pub(super) has_invisible_chars: bool,
 }
 
 impl Parts {
@@ -54,7 +54,7 @@ impl Parts {
         Ok(Self {
             prefixes,
             rest,
-            has_invisible: escape_invisible(text) != text,
+            has_invisible_chars: escape_invisible(text) != text,
         })
     }
 
@@ -83,7 +83,7 @@ impl Parts {
     }
 
     fn text_of(&self, document: &Value) -> String {
-        match self.has_invisible {
+        match self.has_invisible_chars {
             true => document.to_string(),
             false => escape_invisible(&document.to_string()),
         }

@@ -15,7 +15,7 @@ use crate::catalog::Catalog;
 use crate::http::error::AdminError;
 use crate::http::listing::LIST_BUCKET;
 use crate::http::route::{Call, Reply, handlers, page_limit};
-use crate::snapshots::{end_page, find_bucket};
+use crate::snapshots::{find_bucket, truncate_page};
 
 const MAX_PAGE: usize = 500;
 
@@ -85,7 +85,7 @@ async fn page<'a>(
             found.extend(records.into_iter().map(|it| (side, it)));
         }
     }
-    let next = end_page(&mut found, limit, |(side, last)| {
+    let next = truncate_page(&mut found, limit, |(side, last)| {
         serde_json::json!([side.position(), last.difference.subject]).to_string()
     });
     Ok((found, next))

@@ -136,7 +136,7 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
         )
         .await?;
     // An import worker in another process finds the change at its next poll.
-    let _is_local = admin.upkeep.workers.wake(IMPORT);
+    let _is_local = admin.maintenance_control.workers.wake(IMPORT);
     tracing::info!(bucket = name, link = new.link, "started an import");
     Ok(StartedView { notes })
 }
@@ -216,7 +216,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
             begun => {
                 begun?;
                 // An import worker in another process finds the change at its next poll.
-                let _is_local = admin.upkeep.workers.wake(IMPORT);
+                let _is_local = admin.maintenance_control.workers.wake(IMPORT);
                 return Ok(import_view(import));
             }
         }
@@ -238,7 +238,7 @@ async fn add_keys(admin: &Admin, import: Import, keys: Vec<String>) -> Reply<Imp
     }
     admin
         .metadata
-        .name_import_keys(import.bucket, keys.into_iter().collect())
+        .add_unlisted_import_keys(import.bucket, keys.into_iter().collect())
         .await?;
     Ok(import_view(import))
 }

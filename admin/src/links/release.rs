@@ -67,7 +67,7 @@ async fn forecast(
     link: &str,
     request: &VolumeRequest,
 ) -> Reply<(VolumeView, Vec<Import>)> {
-    admin.upkeep.drives.host.check_drives().await;
+    admin.maintenance_control.drives.host.check_drives().await;
     let found = admin.links.forecast_release(link, &request.buckets).await;
     let found = found.map_err(conflict)?;
     let (mut obstacles, mut planned) = (found.obstacles, Vec::new());
@@ -128,7 +128,7 @@ pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) ->
             begun => begun?,
         }
         // An import worker in another process finds the change at its next poll.
-        let _runs_here = admin.upkeep.workers.wake(IMPORT);
+        let _runs_here = admin.maintenance_control.workers.wake(IMPORT);
     }
     Ok(view)
 }

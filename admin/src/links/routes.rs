@@ -14,7 +14,7 @@ use super::views::route_view;
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, done, handlers, page_limit};
-use crate::snapshots::{end_page, find_bucket};
+use crate::snapshots::{find_bucket, truncate_page};
 
 const MAX_PAGE: usize = 500;
 const LISTED_FAILURES: usize = 50;
@@ -124,7 +124,7 @@ async fn conflicts(catalog: &Catalog, call: &Call<api::ListConflicts>) -> Reply<
         .metadata
         .conflicts(bucket.id, after, limit + 1)
         .await?;
-    let next = end_page(&mut found, limit, |last| last.id.to_string());
+    let next = truncate_page(&mut found, limit, |last| last.id.to_string());
     let conflicts = found.into_iter().map(|it| ConflictView {
         key: String::from_utf8_lossy(&it.key).into_owned(),
         loser: it.loser,

@@ -17,7 +17,7 @@ use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::maintenance::backups::{
     BackupView, BackupsView, ExtendRestorePoint, RestorePointView, RestorePointsView, TakeBackup,
 };
-use holdfast_metadata::recovery::backup::BACKUP_KEPT;
+use holdfast_metadata::recovery::backup::DEFAULT_BACKUP_RETENTION;
 use holdfast_metadata::recovery::restore_points::RestorePoint;
 use holdfast_metadata::recovery::row_journal::rfc3339;
 use holdfast_s3::error::S3Error;
@@ -58,7 +58,7 @@ async fn take(admin: &Admin, call: &Call<api::TakeBackup>) -> Reply<BackupView> 
     let request: TakeBackup = call.body()?;
     let keep = request
         .keep_seconds
-        .map_or(BACKUP_KEPT, Duration::from_secs);
+        .map_or(DEFAULT_BACKUP_RETENTION, Duration::from_secs);
     let backup = admin.backups.take(backup_target(&request)?, keep).await?;
     tracing::info!(place = backup.place, "backed up the metadata");
     Ok(backup)
@@ -73,14 +73,14 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetBackup>) -> Reply<DoneView
 
 /// Confirms that the restored metadata has been compared with the drives.
 async fn confirm(admin: &Admin, call: &Call<api::ConfirmRestore>) -> Reply<DoneView> {
-    let named = Vec::from_iter(
+    let points_to_discard = Vec::from_iter(
         call.params
             .discard
             .iter()
             .flat_map(|it| it.split(','))
             .map(str::to_owned),
     );
-    let Some(discarded) = admin.backups.confirm(&named).await? else {
+    let Some(discarded) = admin.backups.confirm(&points_to_discard).await? else {
         return done("there is no restore to reconcile");
     };
     let kept = admin.metadata.restore_points().await?;
@@ -137,7 +137,7 @@ async fn release_point(admin: &Admin, call: &Call<api::ReleaseRestorePoint>) -> 
 /// Writes the changed restore points to the journal on the drives. A failure is retried in the
 /// background.
 async fn publish(admin: &Admin, points: &[RestorePoint]) {
-    if let Some(journal) = &admin.upkeep.drives.journal
+    if let Some(journal) = &admin.maintenance_control.drives.journal
         && let Err(error) = journal.publish(points).await
     {
         tracing::warn!("{error}: the worker journal-upkeep tries again");

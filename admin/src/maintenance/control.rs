@@ -50,7 +50,7 @@ pub struct Maintenance {
 /// # Errors
 /// The metadata could not be read.
 #[boxed]
-pub async fn remember_orders(
+pub async fn load_worker_settings(
     metadata: &Metadata,
     workers: &WorkerTable,
 ) -> Result<(), MetadataError> {
@@ -206,7 +206,7 @@ impl Maintenance {
             },
             repaired_fragments: status.repaired_fragments,
             repaired_bytes: status.repaired_bytes,
-            found_whole: status.found_well,
+            found_whole: status.intact_fragments,
             blocked: status.blocked,
             failures: status.failures,
             bytes_per_second: status.bytes_per_second,
@@ -270,14 +270,14 @@ impl Maintenance {
         run_to_completion(async move { drives.set_class(drive, change).await }).await
     }
 
-    /// Starts to drain drives. If `is_wanted` is false, returns them to use instead.
+    /// Starts to drain drives. If `is_draining` is false, returns them to use instead.
     pub(crate) async fn drain_drives(
         &self,
         ids: Vec<DriveId>,
-        is_wanted: bool,
+        is_draining: bool,
     ) -> Result<(), CommandError> {
         let drives = Arc::clone(&self.drives);
-        run_to_completion(async move { drives.drain(&ids, is_wanted).await }).await
+        run_to_completion(async move { drives.drain(&ids, is_draining).await }).await
     }
 
     /// Formats an empty folder as a drive that replaces `old`.

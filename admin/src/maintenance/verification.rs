@@ -23,7 +23,9 @@ handlers!(Admin: show, begin, stop);
 
 /// Buffers a worker's response, and returns it with whether that worker has ever run a
 /// verification. A gateway uses this to find the worker that runs it.
-pub(crate) async fn knows(response: Response<Body>) -> Result<(Response<Body>, bool), AdminError> {
+pub(crate) async fn has_run_verification(
+    response: Response<Body>,
+) -> Result<(Response<Body>, bool), AdminError> {
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|error| {
         let message = format!("the worker's response was interrupted: {error}");
@@ -31,13 +33,16 @@ pub(crate) async fn knows(response: Response<Body>) -> Result<(Response<Body>, b
     })?;
     let body = body.to_bytes();
     let view = serde_json::from_slice::<VerifyView>(&body);
-    let knows = !view.is_ok_and(|view| view.state == VerifyState::Never);
-    Ok((Response::from_parts(head, Body::from(body)), knows))
+    let has_run_verification = !view.is_ok_and(|view| view.state == VerifyState::Never);
+    Ok((
+        Response::from_parts(head, Body::from(body)),
+        has_run_verification,
+    ))
 }
 
 /// Hides the object keys that the caller may not list. A report names objects in several places,
 /// always by `bucket` and `key`.
-async fn filtered(mut view: VerifyView, mut filter: KeyFilter<'_>) -> Reply<VerifyView> {
+async fn hide_denied_keys(mut view: VerifyView, mut filter: KeyFilter<'_>) -> Reply<VerifyView> {
     let mut pending = Vec::from_iter(view.report.as_mut());
     while let Some(value) = pending.pop() {
         if let Some(bucket) = value
@@ -58,7 +63,7 @@ async fn filtered(mut view: VerifyView, mut filter: KeyFilter<'_>) -> Reply<Veri
 }
 
 async fn show(admin: &Admin, call: &Call<api::GetVerification>) -> Reply<VerifyView> {
-    filtered(
+    hide_denied_keys(
         admin.verification.status(),
         call.caller()?.key_filter(&admin.metadata),
     )
@@ -67,7 +72,7 @@ async fn show(admin: &Admin, call: &Call<api::GetVerification>) -> Reply<VerifyV
 
 async fn begin(admin: &Admin, call: &Call<api::StartVerification>) -> Reply<VerifyView> {
     let BeginVerify { depth } = call.body_or_default()?;
-    let workers = admin.upkeep.workers.clone();
+    let workers = admin.maintenance_control.workers.clone();
     let begun = admin.verification.begin(depth, workers).ok_or_else(|| {
         AdminError::conflict(
             "a verification is already running: follow it with `holdfast admin verify --last`, \
@@ -79,7 +84,7 @@ async fn begin(admin: &Admin, call: &Call<api::StartVerification>) -> Reply<Veri
 }
 
 async fn stop(admin: &Admin, call: &Call<api::StopVerification>) -> Reply<VerifyView> {
-    filtered(
+    hide_denied_keys(
         admin.verification.stop(),
         call.caller()?.key_filter(&admin.metadata),
     )
@@ -100,8 +105,9 @@ mod tests {
             Response::new(Body::from(view))
         };
         for (state, is_known) in [("never", false), ("running", true), ("ended", true)] {
-            let (response, knows) = knows(response(state)).await.unwrap();
-            assert_eq!(knows, is_known, "{state}");
+            let (response, has_run_verification) =
+                has_run_verification(response(state)).await.unwrap();
+            assert_eq!(has_run_verification, is_known, "{state}");
             let body = response.into_body().collect().await.unwrap().to_bytes();
             let view: VerifyView = serde_json::from_slice(&body).unwrap();
             assert_eq!(view.state != VerifyState::Never, is_known);

@@ -28,9 +28,13 @@ pub(crate) async fn lease_holder(
 }
 
 async fn list(admin: &Admin, _: &Call<api::ListWorkers>) -> Reply<WorkersView> {
-    let workers = admin.upkeep.workers();
+    let workers = admin.maintenance_control.workers();
     let paces = workers.iter().filter_map(|worker| {
-        let pace = admin.upkeep.workers.orders(&worker.name).pace?;
+        let pace = admin
+            .maintenance_control
+            .workers
+            .orders(&worker.name)
+            .pace?;
         Some((worker.name.clone(), pace))
     });
     let paces = paces.collect();
@@ -69,7 +73,7 @@ async fn resume(admin: &Admin, call: &Call<api::ResumeWorker>) -> Reply<DoneView
 
 async fn run(admin: &Admin, call: &Call<api::RunWorker>) -> Reply<DoneView> {
     let name = &call.params.name;
-    let message = match admin.upkeep.workers.orders(name).paused {
+    let message = match admin.maintenance_control.workers.orders(name).paused {
         true => {
             format!("is paused, so no pass starts: run `holdfast admin worker resume {name}` first")
         }
@@ -82,7 +86,7 @@ async fn run(admin: &Admin, call: &Call<api::RunWorker>) -> Reply<DoneView> {
 }
 
 async fn order(admin: &Admin, name: &str, order: WorkerCommand, result: &str) -> Reply<DoneView> {
-    admin.upkeep.order(name, order).await?;
+    admin.maintenance_control.order(name, order).await?;
     tracing::info!(
         worker = name,
         ?order,
@@ -92,5 +96,5 @@ async fn order(admin: &Admin, name: &str, order: WorkerCommand, result: &str) ->
 }
 
 async fn repair(admin: &Admin, _: &Call<api::GetRepair>) -> Reply<RepairView> {
-    Ok(admin.upkeep.repair())
+    Ok(admin.maintenance_control.repair())
 }

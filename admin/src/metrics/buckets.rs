@@ -4,7 +4,7 @@ use holdfast_metadata::model::Usage;
 
 use super::page::{Page, Row, gauge, label};
 use crate::state::Admin;
-use crate::status::sampled::QUERY_LIMIT;
+use crate::status::sampled::QUERY_TIMEOUT;
 
 const BUCKETS: [Row<Usage>; 2] = [
     gauge(
@@ -23,14 +23,15 @@ const BUCKETS: [Row<Usage>; 2] = [
 /// without a limit they could exhaust the collector's memory.
 pub(super) const MAX_BUCKETS: usize = 1000;
 
-pub(super) async fn show(admin: &Admin, page: &mut Page) {
-    let used = tokio::time::timeout(QUERY_LIMIT, admin.metadata.usage_by_bucket(MAX_BUCKETS)).await;
+pub(super) async fn export(admin: &Admin, page: &mut Page) {
+    let used =
+        tokio::time::timeout(QUERY_TIMEOUT, admin.metadata.usage_by_bucket(MAX_BUCKETS)).await;
     let used = used.ok().and_then(Result::ok).unwrap_or_else(|| {
         tracing::debug!("omitting the bucket metrics: the metadata query failed or timed out");
         Vec::new()
     });
     let used = used.into_iter();
-    page.show_each(
+    page.export_each(
         &BUCKETS,
         used.map(|(bucket, usage)| (label("bucket", bucket), usage)),
     );

@@ -89,13 +89,13 @@ const PARITY: [Row<ParityReport>; 4] = [
     gauge(
         "holdfast_parity_not_whole",
         "Blobs that the parity check skipped because a fragment was missing, damaged or unreachable.",
-        |p| p.not_whole,
+        |p| p.incomplete_blobs,
     ),
 ];
 
-pub(super) fn show(admin: &Admin, page: &mut Page) {
+pub(super) fn export(admin: &Admin, page: &mut Page) {
     let sources = &admin.metrics;
-    page.show(&INVENTORY, sources.inventory.borrow().clone());
-    page.show(&SAMPLES, *sources.samples.borrow());
-    page.show(&PARITY, *sources.parity.borrow());
+    page.export(&INVENTORY, sources.inventory.borrow().clone());
+    page.export(&SAMPLES, *sources.samples.borrow());
+    page.export(&PARITY, *sources.parity.borrow());
 }

@@ -70,8 +70,8 @@ const TRAFFIC: [Row<u64>; 1] = [counter(
     |bytes| *bytes,
 )];
 
-pub(super) fn show(blobs: &Blobs, page: &mut Page) {
-    page.show(&ACTIVITY, blobs.counters());
+pub(super) fn export(blobs: &Blobs, page: &mut Page) {
+    page.export(&ACTIVITY, blobs.counters());
     let traffic = blobs.traffic().into_iter().flat_map(|between| {
         let own = between.own_zone.unwrap_or_default();
         let zones = [label("zone", own), label("node_zone", between.node_zone)].join(",");
@@ -81,10 +81,10 @@ pub(super) fn show(blobs: &Blobs, page: &mut Page) {
         ]
         .map(|(direction, bytes)| (format!("{zones},{}", label("direction", direction)), bytes))
     });
-    page.show_each(&TRAFFIC, traffic);
+    page.export_each(&TRAFFIC, traffic);
     let memory = blobs.memory_use();
     let sample = |kind, used_bytes| (label("for", kind), (used_bytes, memory.limit_bytes));
-    page.show_each(
+    page.export_each(
         &MEMORY,
         [
             sample("reads", memory.reads_bytes),

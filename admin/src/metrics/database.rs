@@ -8,7 +8,7 @@ use holdfast_metadata::cluster::vitals::{TableStatistics, Vitals};
 use super::page::{Page, Row, gauge, label};
 use crate::findings::facts::Facts;
 use crate::state::Admin;
-use crate::status::sampled::QUERY_LIMIT;
+use crate::status::sampled::QUERY_TIMEOUT;
 
 const VITALS: [Row<Vitals>; 2] = [
     gauge(
@@ -50,18 +50,18 @@ const TABLES: [Row<TableStatistics>; 3] = [
 pub(super) async fn tables(admin: &Admin) -> Vec<TableStatistics> {
     let metadata = admin.metadata.clone();
     let query = async move { metadata.table_statistics().await };
-    admin.metrics.tables.get(QUERY_LIMIT, query).await
+    admin.metrics.tables.get(QUERY_TIMEOUT, query).await
 }
 
-pub(super) fn show(facts: &Facts, tables: Vec<TableStatistics>, page: &mut Page) {
+pub(super) fn export(facts: &Facts, tables: Vec<TableStatistics>, page: &mut Page) {
     let vitals = facts.database.as_ref().and_then(DatabaseProbe::vitals);
     let vitals = vitals.map(|it| it.1);
-    page.show_each(&VITALS, vitals.map(|it| (String::new(), it.clone())));
+    page.export_each(&VITALS, vitals.map(|it| (String::new(), it.clone())));
     let slots = vitals.into_iter().flat_map(|it| &it.slots);
-    page.show_each(
+    page.export_each(
         &SLOTS,
         slots.filter_map(|it| Some((label("slot", &it.name), it.retained_bytes?))),
     );
     let tables = tables.into_iter();
-    page.show_each(&TABLES, tables.map(|it| (label("table", &it.name), it)));
+    page.export_each(&TABLES, tables.map(|it| (label("table", &it.name), it)));
 }

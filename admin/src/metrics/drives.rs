@@ -138,14 +138,14 @@ const DRAINS: [Row<u64>; 1] = [gauge(
 )];
 
 /// Exports the states of the drives, as this process sees them.
-pub(super) fn show_states(drives: Vec<Drive>, page: &mut Page) {
+pub(super) fn export_states(drives: Vec<Drive>, page: &mut Page) {
     let states = drives.iter().flat_map(|drive| {
         DriveState::ALL.into_iter().map(move |state| {
             let labels = [label("drive", drive.id), label("state", state.as_str())];
             (labels.join(","), drive.state == state)
         })
     });
-    page.show_each(&STATES, states);
+    page.export_each(&STATES, states);
     let places = drives.iter().map(|drive| {
         let labels = [
             label("drive", drive.id),
@@ -157,22 +157,22 @@ pub(super) fn show_states(drives: Vec<Drive>, page: &mut Page) {
         ];
         (labels.join(","), ())
     });
-    page.show_each(&INFO, places);
+    page.export_each(&INFO, places);
     let drives = drives.into_iter();
-    page.show_each(
+    page.export_each(
         &SPACE,
         drives.map(|drive| (label("drive", drive.id), drive)),
     );
 }
 
-pub(super) fn show(
+pub(super) fn export(
     admin: &Admin,
     stats: Vec<(DriveId, DriveStats, ScrubProgress)>,
     page: &mut Page,
 ) {
-    show_states(admin.drives.drives(), page);
+    export_states(admin.drives.drives(), page);
     let counters = stats.iter();
-    page.show_each(
+    page.export_each(
         &ACTIVITY,
         counters.map(|(drive, counters, _)| (label("drive", drive), *counters)),
     );
@@ -180,12 +180,12 @@ pub(super) fn show(
     let scrubs = stats.into_iter().map(|(drive, _, scrub)| (drive, scrub));
     // Skip drives that were never online, because they have no verification time.
     let scrubs = scrubs.filter(|(_, scrub)| scrub.verified_since_ms > 0);
-    page.show_each(
+    page.export_each(
         &SCRUBS,
         scrubs.map(|(drive, scrub)| (label("drive", drive), (scrub, now_ms))),
     );
-    let drains = admin.upkeep.drain.status().into_iter();
-    page.show_each(
+    let drains = admin.maintenance_control.drain.status().into_iter();
+    page.export_each(
         &DRAINS,
         drains.map(|(drive, drain)| (label("drive", drive), drain.left.bytes)),
     );

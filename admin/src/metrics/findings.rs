@@ -104,10 +104,10 @@ const SAMPLES: [Row<u64>; 1] = [gauge(
     |seconds| *seconds,
 )];
 
-pub(super) fn show(facts: &Facts, page: &mut Page) {
+pub(super) fn export(facts: &Facts, page: &mut Page) {
     let findings = evaluate(facts);
-    page.show(&VERDICT, Verdict::of(&findings));
-    page.show_each(
+    page.export(&VERDICT, Verdict::of(&findings));
+    page.export_each(
         &UNREADABLE,
         facts
             .availability()
@@ -115,7 +115,7 @@ pub(super) fn show(facts: &Facts, page: &mut Page) {
     );
     // Findings that differ only in their text are one series.
     let series: BTreeSet<String> = findings.iter().map(labels).collect();
-    page.show_each(&FINDINGS, series.into_iter().map(|labels| (labels, ())));
+    page.export_each(&FINDINGS, series.into_iter().map(|labels| (labels, ())));
     let nodes = facts.nodes.iter().map(|node| {
         let labels = [
             label("region", node.region.as_deref().unwrap_or_default()),
@@ -124,16 +124,16 @@ pub(super) fn show(facts: &Facts, page: &mut Page) {
         ];
         (labels.join(","), node.online)
     });
-    page.show_each(&NODES, nodes);
+    page.export_each(&NODES, nodes);
     let servers = facts.database_statuses().into_iter();
-    page.show_each(&SERVERS, servers.map(|it| (label("server", &it.name), it)));
+    page.export_each(&SERVERS, servers.map(|it| (label("server", &it.name), it)));
     let points = facts.recovery_points().into_iter();
-    page.show_each(
+    page.export_each(
         &RECOVERY,
         points.map(|it| (label("region", &it.region), it.age_ms)),
     );
     let drills = facts.drills().into_iter();
-    page.show_each(
+    page.export_each(
         &DRILL,
         drills.map(|it| (label("region", &it.region), it.completed_ms.unwrap_or(0))),
     );
@@ -141,12 +141,12 @@ pub(super) fn show(facts: &Facts, page: &mut Page) {
         .background
         .iter()
         .flat_map(|it| &it.sample_ages_seconds);
-    page.show_each(
+    page.export_each(
         &SAMPLES,
         ages.map(|(name, age)| (label("sample", name), *age)),
     );
     let backups = facts.records.iter().flat_map(|it| &it.last_backup);
-    page.show_each(&BACKUP, backups.map(|it| (String::new(), it.taken_ms)));
+    page.export_each(&BACKUP, backups.map(|it| (String::new(), it.taken_ms)));
 }
 
 fn labels(finding: &Finding) -> String {

@@ -9,7 +9,7 @@ use super::buckets::MAX_BUCKETS;
 use super::page::{Page, Row, gauge, gauge_if_known, label};
 use crate::findings::history::HistoryFacts;
 
-pub(super) fn show(facts: &HistoryFacts, page: &mut Page) {
+pub(super) fn export(facts: &HistoryFacts, page: &mut Page) {
     let buckets: [Row<&History>; 3] = [
         gauge(
             "holdfast_history_bytes",
@@ -28,7 +28,7 @@ pub(super) fn show(facts: &HistoryFacts, page: &mut Page) {
         ),
     ];
     let histories = facts.histories.iter().take(MAX_BUCKETS);
-    page.show_each(
+    page.export_each(
         &buckets,
         histories.map(|it| (label("bucket", &it.bucket), it)),
     );
@@ -36,7 +36,7 @@ pub(super) fn show(facts: &HistoryFacts, page: &mut Page) {
         let labels = [label("region", &copy.region), label("bucket", &copy.bucket)];
         (labels.join(","), copy.waited_ms)
     });
-    page.show_each(&COPIES, copies);
+    page.export_each(&COPIES, copies);
 }
 
 const COPIES: [Row<u64>; 1] = [gauge(

@@ -89,10 +89,10 @@ const REENCODE: [Row<ReencodeStatus>; 7] = [
     ),
 ];
 
-pub(super) fn show(admin: &Admin, page: &mut Page) {
+pub(super) fn export(admin: &Admin, page: &mut Page) {
     let report = admin.metrics.lifecycle.borrow().clone();
     let done = ACTIONS.map(|(outcome, action)| (label("action", action), report.count(outcome)));
-    page.show_each(&ACTION_COUNTS, done);
-    page.show(&BACKLOG, (report, admin.clock.now_ms()));
-    page.show(&REENCODE, admin.metrics.reencode.status());
+    page.export_each(&ACTION_COUNTS, done);
+    page.export(&BACKLOG, (report, admin.clock.now_ms()));
+    page.export(&REENCODE, admin.metrics.reencode.status());
 }

@@ -11,7 +11,7 @@ use super::buckets::MAX_BUCKETS;
 use super::page::{Page, Row, gauge, label};
 use crate::findings::links::LinkFacts;
 
-pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
+pub(super) fn export(facts: &LinkFacts, page: &mut Page) {
     let rows: [Row<&RouteView>; 5] = [
         gauge(
             "holdfast_link_differences",
@@ -40,7 +40,7 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
         ),
     ];
     let routes = facts.routes.iter().take(MAX_BUCKETS);
-    page.show_each(
+    page.export_each(
         &rows,
         routes.map(|it| {
             (
@@ -59,7 +59,7 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
         |it| *it,
     )];
     let imports = facts.import_differences.iter().take(MAX_BUCKETS);
-    page.show_each(
+    page.export_each(
         &rows,
         imports.map(|(bucket, open)| (label("bucket", bucket), *open)),
     );
@@ -80,7 +80,7 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
             |it| it.problems,
         ),
     ];
-    page.show_each(
+    page.export_each(
         &rows,
         facts
             .imports

@@ -82,7 +82,7 @@ const BEHIND: [Row<usize>; 1] = [gauge(
 )];
 
 /// Exports the rollback metrics. They have no values while the database does not respond.
-pub(super) async fn show_rollbacks(admin: &Admin, page: &mut Page) {
+pub(super) async fn export_rollbacks(admin: &Admin, page: &mut Page) {
     let read = async {
         let Some(records) = admin.metadata.mark_records().await.ok()? else {
             return Some((admin.metadata.reconcile_pending().await.ok()?, 0));
@@ -91,19 +91,19 @@ pub(super) async fn show_rollbacks(admin: &Admin, page: &mut Page) {
     };
     let known = tokio::time::timeout(QUERY_DEADLINE, read).await;
     let known = known.ok().flatten();
-    page.show_each(&RECONCILE, known.map(|it| (String::new(), it.0.is_some())));
-    page.show_each(&BEHIND, known.map(|it| (String::new(), it.1)));
+    page.export_each(&RECONCILE, known.map(|it| (String::new(), it.0.is_some())));
+    page.export_each(&BEHIND, known.map(|it| (String::new(), it.1)));
 }
 
 const QUERY_DEADLINE: Duration = Duration::from_secs(1);
 
-pub(super) fn show(admin: &Admin, page: &mut Page) {
+pub(super) fn export(admin: &Admin, page: &mut Page) {
     let now_ms = admin.clock.now_ms();
     // There is no such journal with PostgreSQL.
     let journal = admin.metadata.journal_status();
-    page.show_each(
+    page.export_each(
         &JOURNAL,
         journal.map(|status| (String::new(), (status, now_ms))),
     );
-    page.show(&CLOCK, admin.metadata.clock_status());
+    page.export(&CLOCK, admin.metadata.clock_status());
 }

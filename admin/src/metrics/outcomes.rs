@@ -9,14 +9,14 @@ const FAILING: [Row<bool>; 1] = [gauge(
     |is_failing| u64::from(*is_failing),
 )];
 
-pub(super) fn show(health: &RequestHealth, page: &mut Page) {
+pub(super) fn export(health: &RequestHealth, page: &mut Page) {
     let report = health.report();
     let kinds = [
         ("reads", report.reads),
         ("writes", report.writes),
         ("address", report.address),
     ];
-    page.show_each(
+    page.export_each(
         &FAILING,
         kinds.map(|(kind, failure)| (label("kind", kind), failure.is_some())),
     );

@@ -70,12 +70,12 @@ pub(super) struct Page(pub(super) String);
 
 impl Page {
     /// Adds each metric of a table, read from one source.
-    pub(super) fn show<T>(&mut self, table: &[Row<T>], source: T) {
-        self.show_each(table, [(String::new(), source)]);
+    pub(super) fn export<T>(&mut self, table: &[Row<T>], source: T) {
+        self.export_each(table, [(String::new(), source)]);
     }
 
     /// Adds each metric of a table, with one sample per source. Each source comes with its labels.
-    pub(super) fn show_each<T>(
+    pub(super) fn export_each<T>(
         &mut self,
         table: &[Row<T>],
         source: impl IntoIterator<Item = (String, T)>,
@@ -139,8 +139,8 @@ mod tests {
         ];
         let mut page = Page(String::new());
         let odd = label("of", "a\"b\\c\nd");
-        page.show_each(&table, [(odd, (1, Some(0.5))), (label("of", 7), (2, None))]);
-        page.show(&table[1..], (0, Some(-1.0)));
+        page.export_each(&table, [(odd, (1, Some(0.5))), (label("of", 7), (2, None))]);
+        page.export(&table[1..], (0, Some(-1.0)));
         assert_eq!(
             page.0,
             r#"# HELP a_total All.

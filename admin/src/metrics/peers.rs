@@ -10,11 +10,11 @@ const CERTIFICATES: [Row<u64>; 1] = [gauge(
 
 /// Exports the remaining validity of the certificates. `certificates` is `None` for a
 /// single-process store.
-pub(super) fn show(certificates: Option<Vec<(Option<String>, u64)>>, page: &mut Page) {
+pub(super) fn export(certificates: Option<Vec<(Option<String>, u64)>>, page: &mut Page) {
     let certificates = certificates.unwrap_or_default().into_iter();
     let certificates = certificates.map(|(node, left)| {
         let labels = node.map_or_else(String::new, |node| label("node", node));
         (labels, left)
     });
-    page.show_each(&CERTIFICATES, certificates);
+    page.export_each(&CERTIFICATES, certificates);
 }

@@ -53,15 +53,15 @@ const HTTPS: [Row<u64>; 1] = [gauge(
     },
 )];
 
-pub(super) fn show(facts: &AdminFacts, page: &mut Page) {
+pub(super) fn export(facts: &AdminFacts, page: &mut Page) {
     let version = label("version", facts.version);
-    page.show_each(&BUILD, [(version, ())]);
-    page.show_each(&INFO, [(label("region", &facts.region), ())]);
-    page.show_each(
+    page.export_each(&BUILD, [(version, ())]);
+    page.export_each(&INFO, [(label("region", &facts.region), ())]);
+    page.export_each(
         &HTTPS,
         facts.https.report().map(|it| (String::new(), it.ends_ms)),
     );
-    page.show(&PROCESS, facts.began_at);
+    page.export(&PROCESS, facts.began_at);
 }
 
 fn cpu_time() -> Option<Duration> {

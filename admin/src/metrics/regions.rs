@@ -15,7 +15,7 @@ use holdfast_types::Region;
 
 use super::buckets::MAX_BUCKETS;
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
-use crate::findings::safe_points::PointFacts;
+use crate::findings::safe_points::SafePointFacts;
 use crate::state::Admin;
 
 /// Each row reads from a region's backlog for one bucket, and the time of the count.
@@ -141,7 +141,7 @@ pub(super) async fn demand_usage(admin: &Admin) -> Vec<DemandUsage> {
     usage.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-pub(super) fn show_demand(usage: Vec<DemandUsage>, page: &mut Page) {
+pub(super) fn export_demand(usage: Vec<DemandUsage>, page: &mut Page) {
     let labelled = usage.into_iter().map(|usage| {
         let labels = [
             label("region", &usage.region),
@@ -149,47 +149,47 @@ pub(super) fn show_demand(usage: Vec<DemandUsage>, page: &mut Page) {
         ];
         (labels.join(","), usage)
     });
-    page.show_each(&ON_DEMAND, labelled);
+    page.export_each(&ON_DEMAND, labelled);
 }
 
-pub(super) fn show_points(points: &PointFacts, lags: &Lags, page: &mut Page) {
+pub(super) fn export_safe_points(points: &SafePointFacts, lags: &Lags, page: &mut Page) {
     let labels = |bucket: &str, region: &Region| {
         [label("region", region), label("bucket", bucket)].join(",")
     };
     let damaged = (points.ages.iter())
         .filter(|(bucket, region, _)| lags.damaged.contains(&(region.clone(), bucket.clone())))
         .map(|(bucket, region, _)| (labels(bucket, region), ()));
-    page.show_each(&POINT_DAMAGED, damaged.take(MAX_BUCKETS));
+    page.export_each(&POINT_DAMAGED, damaged.take(MAX_BUCKETS));
     let mut ages = Vec::from_iter(&points.ages);
     ages.sort_by_key(|(_, _, age_ms)| Reverse(*age_ms));
     ages.truncate(MAX_BUCKETS);
     let labelled = ages
         .into_iter()
         .map(|(bucket, region, age_ms)| (labels(bucket, region), *age_ms));
-    page.show_each(&POINT_AGE, labelled);
+    page.export_each(&POINT_AGE, labelled);
 }
 
 /// Exports the spool statistics from each node's last poll.
-pub(super) fn show_spools(nodes: Option<&RemoteStore>, page: &mut Page) {
+pub(super) fn export_spools(nodes: Option<&RemoteStore>, page: &mut Page) {
     let nodes = nodes.into_iter().flat_map(RemoteStore::nodes);
     let labelled = nodes.filter_map(|(node, view)| {
         let view = view.ok()?;
         let labels = [label("region", &view.region), label("node", &node.name)];
         Some((labels.join(","), view.spool?))
     });
-    page.show_each(&SPOOL, labelled);
+    page.export_each(&SPOOL, labelled);
 }
 
-pub(super) fn show(lags: Lags, page: &mut Page) {
+pub(super) fn export(lags: Lags, page: &mut Page) {
     let as_of_ms = lags.as_of_ms;
     let labelled = lags.owed.into_iter().map(|lag| {
         let labels = [label("region", &lag.region), label("bucket", &lag.bucket)];
         (labels.join(","), (lag, as_of_ms))
     });
-    page.show_each(&LAG, labelled);
+    page.export_each(&LAG, labelled);
     let damaged = lags.unsearched.iter().filter(|it| it.is_damaged);
     let damaged = BTreeSet::from_iter(damaged.map(|it| label("region", &it.region)));
-    page.show_each(&DAMAGED, damaged.into_iter().map(|labels| (labels, ())));
+    page.export_each(&DAMAGED, damaged.into_iter().map(|labels| (labels, ())));
     let missed = lags.missed.into_iter().map(|missed| {
         let labels = [
             label("region", &missed.region),
@@ -197,5 +197,5 @@ pub(super) fn show(lags: Lags, page: &mut Page) {
         ];
         (labels.join(","), missed.minutes)
     });
-    page.show_each(&MISSED, missed);
+    page.export_each(&MISSED, missed);
 }

@@ -3,7 +3,7 @@
 //! A *blob* is the stored bytes of one PUT or part. A blob's *spares* are the number of further
 //! fragments that it can lose and still be read. In metric names, *owed* means waiting for repair.
 
-use holdfast_workers::{Owed, RepairStatus, Risk};
+use holdfast_workers::{RepairBacklog, RepairStatus, Risk};
 
 use super::page::{Page, Row, counter, gauge, gauge_if_known, label, seconds_since};
 use crate::state::Admin;
@@ -27,7 +27,7 @@ const RISK: [Row<Risk>; 3] = [
 ];
 
 /// Each row reads from the pending repairs and the current time.
-const OWED: [Row<(Owed, u64)>; 4] = [
+const OWED: [Row<(RepairBacklog, u64)>; 4] = [
     gauge(
         "holdfast_repair_owed_blobs",
         "Blobs that wait for repair, by `spares`.",
@@ -64,7 +64,7 @@ const REPAIR: [Row<RepairStatus>; 7] = [
     counter(
         "holdfast_repair_found_whole_total",
         "Fragments queued for repair that turned out to be intact.",
-        |status| status.found_well,
+        |status| status.intact_fragments,
     ),
     counter(
         "holdfast_repair_failures_total",
@@ -100,19 +100,22 @@ const SPREAD: [Row<u64>; 1] = [counter(
     |moved_bytes| *moved_bytes,
 )];
 
-pub(super) fn show(admin: &Admin, page: &mut Page) {
+pub(super) fn export(admin: &Admin, page: &mut Page) {
     let risk = admin.current_risk();
-    page.show_each(&RISK, risk.map(|risk| (String::new(), risk)));
-    let (status, now_ms) = (admin.upkeep.repair.status(), admin.clock.now_ms());
+    page.export_each(&RISK, risk.map(|risk| (String::new(), risk)));
+    let (status, now_ms) = (
+        admin.maintenance_control.repair.status(),
+        admin.clock.now_ms(),
+    );
     let owed = status.by_spares.clone().into_iter();
-    page.show_each(
+    page.export_each(
         &OWED,
         owed.map(|(spares, owed)| (label("spares", spares), (owed, now_ms))),
     );
-    page.show(&REPAIR, status);
-    page.show(
+    page.export(&REPAIR, status);
+    page.export(
         &REBALANCE,
         admin.metrics.rebalance.status().total_moved_bytes,
     );
-    page.show(&SPREAD, admin.metrics.spread.status().moved_bytes);
+    page.export(&SPREAD, admin.metrics.spread.status().moved_bytes);
 }

@@ -64,9 +64,9 @@ const WEBHOOKS: [Row<(WebhookStatus, u64)>; 10] = [
     ),
 ];
 
-pub(super) fn show(admin: &Admin, page: &mut Page) {
+pub(super) fn export(admin: &Admin, page: &mut Page) {
     let (all, now_ms) = (admin.webhooks.list().into_iter(), admin.clock.now_ms());
-    page.show_each(
+    page.export_each(
         &WEBHOOKS,
         all.map(|status| (label("webhook", &status.name), (status, now_ms))),
     );

@@ -256,7 +256,10 @@ pub(super) async fn only_in_region(
     call.caller()?
         .authorize_listing(&admin.metadata, &name, &[], &["s3:ListBucketVersions"])
         .await?;
-    let found = admin.metadata.only_in(&region, bucket.id, after).await?;
+    let found = admin
+        .metadata
+        .versions_only_in(&region, bucket.id, after)
+        .await?;
     let versions = found.versions.into_iter();
     let drives = admin.nodes.iter().flat_map(|nodes| nodes.store.drives());
     let offline = drives.filter(|drive| drive.region != region && !drive.state.readable());

@@ -18,7 +18,7 @@ use holdfast_types::Region;
 use crate::http::error::AdminError;
 use crate::state::Admin;
 use crate::status::cluster::database_status;
-use crate::status::sampled::QUERY_LIMIT;
+use crate::status::sampled::QUERY_TIMEOUT;
 
 /// The most that the journal may lag by design. Reports use at least this value: an idle store's
 /// journal is 0 s behind, but the loss may happen under load.
@@ -45,7 +45,7 @@ pub(crate) struct MetadataCopies {
 impl MetadataCopies {
     pub(crate) async fn read(admin: &Admin) -> Result<Self, AdminError> {
         let metadata = &admin.metadata;
-        let probe = metadata.probe_database(QUERY_LIMIT).await;
+        let probe = metadata.probe_database(QUERY_TIMEOUT).await;
         let down = metadata.regions_down().await?;
         let mut points = metadata.recovery_points().await?;
         let drives = admin.drives_of_all_regions();

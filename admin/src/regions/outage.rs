@@ -10,7 +10,7 @@ use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::regions::Outage;
 use holdfast_metadata::regions::destinations::may_copy_to;
 use holdfast_types::Region;
-use holdfast_workers::Terms;
+use holdfast_workers::LeaseTiming;
 
 use super::metadata_loss::MetadataCopies;
 use crate::http::error::AdminError;
@@ -48,7 +48,7 @@ async fn outage(admin: &Admin, region: Region) -> Reply<OutageView> {
         down_since_ms: down.iter().find(|it| it.0 == region).map(|it| it.1),
         buckets,
         has_database_leader: admin.metadata.leader_region().map(|it| it == region),
-        lease_seconds: Terms::SHARED.term.as_secs(),
+        lease_seconds: LeaseTiming::SHARED.term.as_secs(),
     })
 }
 

@@ -8,7 +8,9 @@ use holdfast_admin_api::regions::parse_region;
 use holdfast_admin_api::regions::safe_points::{RecoveredView, ReturnedObjectView};
 use holdfast_admin_api::snapshots::named::SnapshotView;
 use holdfast_admin_api::snapshots::restores::SkippedKeyView;
-use holdfast_metadata::snapshots::{DiffCursor, LaterProtection, Recovery, Returned, SnapshotName};
+use holdfast_metadata::snapshots::{
+    DiffCursor, LaterProtection, Recovery, RestoredObject, SnapshotName,
+};
 
 use crate::catalog::Catalog;
 use crate::http::route::{Call, Reply, handlers};
@@ -81,7 +83,7 @@ async fn recover(catalog: &Catalog, call: &Call<api::RecoverObjects>) -> Reply<R
     Ok(view)
 }
 
-pub(super) fn returned_view(bucket: &str, object: &Returned) -> ReturnedObjectView {
+pub(super) fn returned_view(bucket: &str, object: &RestoredObject) -> ReturnedObjectView {
     ReturnedObjectView {
         bucket: bucket.to_owned(),
         key: text(&object.key),

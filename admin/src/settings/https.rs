@@ -31,7 +31,7 @@ pub struct Https {
     file: PathBuf,
     /// The process's peer identity. `None` in `serve`.
     peers: Option<PeerIdentity>,
-    saving: Arc<Mutex<()>>,
+    save_lock: Arc<Mutex<()>>,
     failure: Arc<Mutex<Option<String>>>,
 }
 
@@ -115,10 +115,10 @@ impl Https {
     }
 
     /// Saves and then serves `new`, unless this process has a later replacement.
-    async fn adopt(&self, new: Replacement) -> Result<(), String> {
+    async fn save_and_serve(&self, new: Replacement) -> Result<(), String> {
         let https = self.clone();
         let save = move || -> io::Result<()> {
-            let _saving = https.saving.lock();
+            let _saving = https.save_lock.lock();
             if let Some(tls) = &https.tls
                 && Some(version(&new)) > https.version()
             {

@@ -124,7 +124,7 @@ async fn retire(admin: &Admin, call: &Call<api::RetireMasterKey>) -> Reply<Delet
         .map_err(|error| AdminError::invalid(format!("{error}")))?;
     match call.params.lost.as_deref() {
         None => admin.master_keys.retire(admin, &key).await?,
-        Some("accept") => admin.master_keys.give_up(&key).await?,
+        Some("accept") => admin.master_keys.declare_lost(&key).await?,
         Some(_) => return Err(AdminError::invalid("`lost` must be `accept`")),
     }
     deleted(id)

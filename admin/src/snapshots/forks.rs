@@ -11,7 +11,7 @@ use holdfast_gateway::access::deny_passed_by_fork;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::snapshots::{BaseDenies, Fork, Point};
 
-use super::{MAX_PAGE, after_name, end_page, find_bucket};
+use super::{MAX_PAGE, after_name, find_bucket, truncate_page};
 use crate::buckets;
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
@@ -51,9 +51,10 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateFork>) -> Reply<ForkVi
     buckets::parse_name(&name)?;
     let point = Point::parse(&point)?;
     find_bucket(catalog, &base).await?;
-    let created = catalog
-        .metadata
-        .create_fork(&name, &base, point.clone(), choice(drop_denies));
+    let created =
+        catalog
+            .metadata
+            .create_fork(&name, &base, point.clone(), base_denies(drop_denies));
     match created.await {
         Err(MetadataError::BucketExists) => {
             return Err(AdminError::conflict(format!(
@@ -66,7 +67,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateFork>) -> Reply<ForkVi
     read(catalog, &name).await
 }
 
-const fn choice(drop_denies: bool) -> BaseDenies {
+const fn base_denies(drop_denies: bool) -> BaseDenies {
     if drop_denies {
         BaseDenies::Drop
     } else {
@@ -80,7 +81,7 @@ async fn set_denies(catalog: &Catalog, call: &Call<api::SetForkDenies>) -> Reply
     let name = find_bucket(catalog, &call.params.name).await?.name;
     catalog
         .metadata
-        .set_base_denies(&name, choice(drop_denies))
+        .set_base_denies(&name, base_denies(drop_denies))
         .await?;
     let hold = if drop_denies { "don't hold" } else { "hold" };
     done(format!(
@@ -92,7 +93,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListForks>) -> Reply<ForksView
     let limit = page_limit(call.params.limit.as_deref(), MAX_PAGE, MAX_PAGE)?;
     let after = after_name(call.params.after.as_deref())?;
     let mut found = catalog.metadata.forks(after, limit + 1).await?;
-    let next = end_page(&mut found, limit, |last| last.bucket.clone());
+    let next = truncate_page(&mut found, limit, |last| last.bucket.clone());
     let forks = found.into_iter().map(fork_view).collect();
     Ok(ForksView { forks, next })
 }

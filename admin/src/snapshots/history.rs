@@ -11,7 +11,7 @@ use holdfast_metadata::snapshots::{History, HistorySettings, KeptVersions};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 
-use super::{MAX_PAGE, after_name, check_drives, destinations, end_page, find_bucket};
+use super::{MAX_PAGE, after_name, check_drives, destinations, find_bucket, truncate_page};
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, handlers, page_limit};
@@ -56,7 +56,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListHistories>) -> Reply<Histo
     let limit = page_limit(call.params.limit.as_deref(), MAX_PAGE, MAX_PAGE)?;
     let after = after_name(call.params.after.as_deref())?;
     let mut found = catalog.metadata.histories(after, limit + 1).await?;
-    let next = end_page(&mut found, limit, |last| last.bucket.clone());
+    let next = truncate_page(&mut found, limit, |last| last.bucket.clone());
     let histories = found.into_iter().map(history_view).collect();
     Ok(HistoriesView { histories, next })
 }

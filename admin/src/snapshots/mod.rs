@@ -10,7 +10,7 @@ pub(crate) mod history;
 pub(crate) mod named;
 pub(crate) mod restores;
 
-use holdfast_erasure::forecast::what_if::{Writes, as_if_well};
+use holdfast_erasure::forecast::what_if::{Writes, as_if_healthy};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::Bucket;
@@ -59,7 +59,7 @@ async fn check_drives(catalog: &Catalog, bucket: &Bucket, regions: &[Region]) ->
     let mut records = catalog.metadata.drive_records().await?;
     records.retain(|record| record.duty == DriveDuty::InUse);
     let drives = records.iter().filter_map(|record| record.drive.as_ref());
-    let drives: Vec<Drive> = drives.map(as_if_well).collect();
+    let drives: Vec<Drive> = drives.map(as_if_healthy).collect();
     for region in regions {
         if let Some(shortfall_text) = shortfall(&policy, region, &drives, Writes::Whole) {
             return Err(AdminError::invalid(format!(
@@ -83,7 +83,7 @@ fn after_name(after: Option<&str>) -> Reply<&str> {
 
 /// Truncates `found`, which was read with a limit of `limit + 1`, to one page. Returns the cursor
 /// of the next page.
-pub(crate) fn end_page<T>(
+pub(crate) fn truncate_page<T>(
     found: &mut Vec<T>,
     limit: usize,
     position: fn(&T) -> String,

@@ -12,7 +12,7 @@ use holdfast_metadata::model::Bucket;
 use holdfast_metadata::snapshots::{NewSnapshot, Point, Snapshot, SnapshotName};
 use holdfast_types::Region;
 
-use super::{MAX_PAGE, check_drives, destinations, end_page, find_bucket};
+use super::{MAX_PAGE, check_drives, destinations, find_bucket, truncate_page};
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
 use crate::http::listing::KeyFilter;
@@ -96,7 +96,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListSnapshots>) -> Reply<Snaps
     let bucket = find_bucket(catalog, &call.params.bucket).await?;
     let found = catalog.metadata.snapshots(bucket.id, before, limit + 1);
     let mut found = found.await?;
-    let next = end_page(&mut found, limit, |last| last.cut.to_string());
+    let next = truncate_page(&mut found, limit, |last| last.cut.to_string());
     let automatic = match call.params.automatic {
         Some(_) => {
             let mut filter = call.caller()?.key_filter(&catalog.metadata);

@@ -43,7 +43,7 @@ fn view(bucket: String, restore: Restore) -> RestoreView {
     }
 }
 
-async fn filtered(mut view: RestoreView, mut filter: KeyFilter<'_>) -> Reply<RestoreView> {
+async fn hide_denied_keys(mut view: RestoreView, mut filter: KeyFilter<'_>) -> Reply<RestoreView> {
     for it in &mut view.skipped_keys {
         filter
             .hide(&view.bucket, [&mut it.key, &mut it.reason])
@@ -100,7 +100,7 @@ async fn show(catalog: &Catalog, call: &Call<api::GetRestore>) -> Reply<RestoreV
     let bucket = find_bucket(catalog, &call.params.bucket).await?;
     match catalog.metadata.newest_restore(bucket.id).await? {
         Some(restore) => {
-            filtered(
+            hide_denied_keys(
                 view(bucket.name, restore),
                 call.caller()?.key_filter(&catalog.metadata),
             )
@@ -117,7 +117,7 @@ async fn cancel(catalog: &Catalog, call: &Call<api::CancelRestore>) -> Reply<Res
     let bucket = find_bucket(catalog, &call.params.bucket).await?.name;
     let restore = catalog.metadata.cancel_restore(&bucket).await?;
     tracing::info!(bucket, "cancelled a restore");
-    filtered(
+    hide_denied_keys(
         view(bucket, restore),
         call.caller()?.key_filter(&catalog.metadata),
     )

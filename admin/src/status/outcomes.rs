@@ -21,7 +21,7 @@ use holdfast_admin_api::status::probes::Readiness;
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::outcomes::{Fault, METADATA_FULL, Tally};
 use holdfast_metadata::cluster::{RequestFailure, ServiceReport};
-use holdfast_net::server::{NamedBy, Proxies};
+use holdfast_net::server::{ClientAddressSource, Proxies};
 use holdfast_types::{Clock as _, Region, SystemClock};
 use parking_lot::Mutex;
 
@@ -53,7 +53,7 @@ pub struct RequestHealth {
     /// Whether this machine's clock is so far from the majority's that it refuses signatures, or soon will.
     pub(crate) has_wrong_clock: Arc<AtomicBool>,
     /// Reports fetched from gateways that respond but whose heartbeats don't arrive.
-    pub(crate) fetched: Arc<Mutex<Reports>>,
+    pub(crate) fetched_reports: Arc<Mutex<Reports>>,
     /// The sampled reason why PostgreSQL's leader accepts no writes.
     pub(crate) write_stop: Arc<Sampled<Option<&'static str>>>,
 }
@@ -90,14 +90,14 @@ impl RequestHealth {
             state: Arc::default(),
             has_left_balancer: Arc::default(),
             has_wrong_clock: Arc::default(),
-            fetched: Arc::default(),
+            fetched_reports: Arc::default(),
             write_stop: Arc::default(),
         }
     }
 
     /// Sets the number of times that the process was recently restarted without a clean stop.
     #[must_use]
-    pub fn after_crashes(self, unclean_restarts: u64) -> Self {
+    pub fn with_unclean_restarts(self, unclean_restarts: u64) -> Self {
         Self {
             unclean_restarts,
             ..self
@@ -108,29 +108,29 @@ impl RequestHealth {
     #[must_use]
     pub fn behind(self, proxies: &Proxies) -> Self {
         Self {
-            trusts_proxies: proxies.named_by != NamedBy::Nothing,
+            trusts_proxies: proxies.named_by != ClientAddressSource::Nothing,
             ..self
         }
     }
 
     /// Records that the database has committed a heartbeat of this process.
-    pub fn note_heartbeat(&self) {
+    pub fn record_heartbeat(&self) {
         self.state.lock().last_heartbeat = Some(Instant::now());
     }
 
     /// Records whether writes fail in the whole region, given the reports of all its gateways.
-    pub(crate) fn note_gateways(&self, reports: &[&ServiceReport]) {
+    pub(crate) fn record_gateway_reports(&self, reports: &[&ServiceReport]) {
         let failures = Vec::from_iter(reports.iter().filter_map(|it| it.writes.as_ref()));
         let shared = failures
             .first()
-            .filter(|_| is_everywhere(&failures, reports.len()));
+            .filter(|_| affects_all_gateways(&failures, reports.len()));
         self.state.lock().region_writes = shared.map(|it| (*it).clone());
     }
 
     /// Marks writes as not ready if they keep failing here or in the whole region, or if no
     /// heartbeat can be committed. Reads stay ready, because otherwise an orchestrator would remove
     /// all gateways when only some requests fail.
-    pub(crate) fn observed(&self, mut readiness: Readiness) -> Readiness {
+    pub(crate) fn with_request_failures(&self, mut readiness: Readiness) -> Readiness {
         let state = self.state.lock();
         let failed = |scope: &str, it: &RequestFailure| {
             format!(
@@ -158,7 +158,7 @@ impl RequestHealth {
     }
 
     /// Tracks the results of the requests that `metrics` counts. Never returns.
-    pub async fn follow_clients(self, metrics: Metrics) {
+    pub async fn track_client_requests(self, metrics: Metrics) {
         loop {
             tokio::time::sleep(self.round()).await;
             let mut state = self.state.lock();
@@ -222,7 +222,7 @@ impl RequestHealth {
     /// Returns the reports that need no database: the fetched reports, and that of this process in
     /// `region`.
     pub(crate) fn direct_reports(&self, region: &Region) -> Reports {
-        let mut reports = self.fetched.lock().clone();
+        let mut reports = self.fetched_reports.lock().clone();
         reports.insert(self.name.clone(), (region.clone(), self.report()));
         reports
     }
@@ -230,7 +230,7 @@ impl RequestHealth {
     /// Clears the probe results when a gateway is fully healthy again and returns to its load
     /// balancer. The probes that failed meanwhile must not be reported, because the gateway had no
     /// clients then.
-    pub(crate) fn forget_probes(&self) {
+    pub(crate) fn clear_probes(&self) {
         let mut state = self.state.lock();
         state.reads.probes = Streak::default();
         state.writes.probes = Streak::default();
@@ -272,7 +272,7 @@ impl Results {
 /// Returns whether these failures, one per gateway, affect all gateways of a region. A full
 /// database always counts as affecting all. An idle gateway would not report it, because its probes
 /// need no space and succeed.
-pub(crate) fn is_everywhere(failures: &[&RequestFailure], gateways: usize) -> bool {
+pub(crate) fn affects_all_gateways(failures: &[&RequestFailure], gateways: usize) -> bool {
     failures.len() >= gateways || failures.iter().any(|it| it.error.contains(METADATA_FULL))
 }
 

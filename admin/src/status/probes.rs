@@ -11,10 +11,10 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use http_body_util::Full;
 
-use crate::findings::causes::grouped;
+use crate::findings::causes::group_by_cause;
 use crate::findings::database::write_stop::{sampled_write_stop, with_write_stop};
 use crate::findings::evaluate;
-use crate::findings::facts::Observer;
+use crate::findings::facts::FactCollector;
 use crate::http::open::UnsignedAccess;
 use crate::http::response::{FullResponse, json};
 use crate::http::route::{Call, IntoResponseOf, Reply, handlers};
@@ -30,12 +30,12 @@ pub(crate) fn health_response(view: &HealthView) -> FullResponse {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
     };
-    routine(json(status, view))
+    mark_routine(json(status, view))
 }
 
 /// Marks writes as not ready if they keep failing, or if PostgreSQL's state stops them. The
 /// database is probed only if the request asks about writes.
-pub(crate) async fn observed(
+pub(crate) async fn with_request_failures(
     readiness: Readiness,
     (health, metadata): (&RequestHealth, &Metadata),
     needs_writes: bool,
@@ -44,23 +44,23 @@ pub(crate) async fn observed(
         true => sampled_write_stop(&health.write_stop, metadata).await,
         false => None,
     };
-    health.observed(with_write_stop(readiness, stop))
+    health.with_request_failures(with_write_stop(readiness, stop))
 }
 
 /// Builds the response to `GET /readyz`. With `needs_writes`, the process must also be ready
-/// for writes. `observer` is given if findings were requested.
+/// for writes. `fact_collector` is given if findings were requested.
 pub(crate) async fn readiness_response(
     mut readiness: Readiness,
     unsigned_access: UnsignedAccess,
     needs_writes: bool,
-    observer: Option<Observer<'_>>,
+    fact_collector: Option<FactCollector<'_>>,
 ) -> FullResponse {
     let mut findings = None;
     if unsigned_access == UnsignedAccess::Summary {
         readiness.reasons.clear();
-    } else if let Some(observer) = observer {
-        let facts = observer.gather().await;
-        findings = Some(grouped(&facts, evaluate(&facts)));
+    } else if let Some(fact_collector) = fact_collector {
+        let facts = fact_collector.gather().await;
+        findings = Some(group_by_cause(&facts, evaluate(&facts)));
     }
     let ready = readiness.reads && (readiness.writes || !needs_writes);
     let status = if ready {
@@ -68,7 +68,7 @@ pub(crate) async fn readiness_response(
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    routine(json(
+    mark_routine(json(
         status,
         &ReadyView {
             ready,
@@ -83,11 +83,11 @@ pub(crate) fn metrics_response(page: String) -> FullResponse {
     let mut response = Response::new(Full::new(Bytes::from(page)));
     let text = HeaderValue::from_static(PROMETHEUS_TEXT);
     response.headers_mut().insert(CONTENT_TYPE, text);
-    routine(response)
+    mark_routine(response)
 }
 
 /// Keeps an answered probe out of the log. Refused probes are still logged.
-pub(crate) fn routine(mut response: FullResponse) -> FullResponse {
+pub(crate) fn mark_routine(mut response: FullResponse) -> FullResponse {
     response.extensions_mut().insert(Routine);
     response
 }
@@ -101,10 +101,13 @@ async fn ready(admin: &Admin, call: &Call<api::GetReadiness>) -> Reply<FullRespo
     let for_writes = call.params.writes.is_some();
     let sources = (&admin.facts.requests, &admin.metadata);
     Ok(readiness_response(
-        observed(admin.readiness().await, sources, for_writes).await,
+        with_request_failures(admin.readiness().await, sources, for_writes).await,
         call.unsigned_access(),
         for_writes,
-        call.params.findings.is_some().then(|| admin.observer()),
+        call.params
+            .findings
+            .is_some()
+            .then(|| admin.fact_collector()),
     )
     .await)
 }

@@ -52,7 +52,7 @@ impl Admin {
 
     /// Waits briefly for the first census after a start to finish.
     #[boxed]
-    pub async fn await_census(&self) {
+    pub async fn wait_for_census(&self) {
         let mut census = self.risk.clone();
         let _in_time = tokio::time::timeout(CENSUS_WAIT, census.wait_for(Option::is_some)).await;
     }
@@ -72,7 +72,7 @@ impl Admin {
             schemes: policy.schemes_in(region),
             weaker_policy: weaker.min_by_key(|it| parity(it)).map(|it| it.name.clone()),
             census: census.filter(|it| !it.is_outdated(&drives, self.marks.as_ref())),
-            shared_disks: self.upkeep.drives.host.shared_disks(&drives),
+            shared_disks: self.maintenance_control.drives.host.shared_disks(&drives),
             drives,
             journal,
         })))
@@ -97,7 +97,7 @@ fn promise(facts: &Facts) -> ProtectionView {
     let in_pools = |it: &&Drive| schemes.iter().any(|scheme| scheme.pool.admits(it));
     let all = drives.iter().filter(in_pools);
     let online = all.clone().filter(|it| it.state.readable()).count();
-    let wording = Wording {
+    let wording = SentenceBuilder {
         main: schemes[0].layout,
         is_one_disk: facts.shared_disks == Some(1),
         online,
@@ -213,14 +213,14 @@ impl NewObjects {
     }
 }
 
-struct Wording {
+struct SentenceBuilder {
     main: Layout,
     is_one_disk: bool,
     online: usize,
     has_offline: bool,
 }
 
-impl Wording {
+impl SentenceBuilder {
     fn loss(&self, spares: usize) -> String {
         let (online, which) = (self.online, if self.has_offline { "online " } else { "" });
         match spares {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_admin_api::status::RoomView;
-use holdfast_erasure::forecast::room::{NodeRoom, room};
+use holdfast_erasure::forecast::room::{NodeFreeSpace, room};
 use holdfast_links::Room;
 use holdfast_types::{Drive, Pool, Scheme};
 
@@ -17,7 +17,7 @@ use crate::state::Admin;
 
 impl Admin {
     /// Lets imports from MinIO's volume see the free space of this region.
-    pub fn report_room_to_imports(self: &Arc<Self>) {
+    pub fn report_free_space_to_imports(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);
         self.links.measure_room_with(Box::new(move |policy| {
             let admin = weak.upgrade();
@@ -28,7 +28,7 @@ impl Admin {
                 Some(Room {
                     free_bytes: of_policy.map(|it| it.bytes).min().unwrap_or(0),
                     capacity_bytes: admin
-                        .upkeep
+                        .maintenance_control
                         .drives
                         .host
                         .space(&admin.drives.drives())
@@ -40,7 +40,10 @@ impl Admin {
 
     pub(crate) async fn room(&self) -> Result<Vec<RoomView>, AdminError> {
         let policies = self.metadata.policies().await?;
-        let (drives, free) = (self.drives.drives(), self.upkeep.drives.host.free_by_node());
+        let (drives, free) = (
+            self.drives.drives(),
+            self.maintenance_control.drives.host.free_by_node(),
+        );
         let usable = usable_by_node(free, &drives);
         let mut views = Vec::new();
         for policy in &policies {
@@ -57,10 +60,10 @@ impl Admin {
 }
 
 /// Returns the nodes that accept writes in a pool, with their free space minus the reserves.
-fn node_rooms(pool: &Pool, drives: &[Drive], usable: &BTreeMap<String, u64>) -> Vec<NodeRoom> {
-    let mut nodes: BTreeMap<&str, NodeRoom> = BTreeMap::new();
+fn node_rooms(pool: &Pool, drives: &[Drive], usable: &BTreeMap<String, u64>) -> Vec<NodeFreeSpace> {
+    let mut nodes: BTreeMap<&str, NodeFreeSpace> = BTreeMap::new();
     for drive in drives.iter().filter(|drive| pool.can_write(drive, 0)) {
-        let node = nodes.entry(&drive.node).or_insert_with(|| NodeRoom {
+        let node = nodes.entry(&drive.node).or_insert_with(|| NodeFreeSpace {
             zone: drive.zone.clone(),
             drives: Vec::new(),
             free_bytes: usable.get(&drive.node).copied().unwrap_or_default(),
@@ -89,7 +92,7 @@ fn usable_by_node(mut free: BTreeMap<String, u64>, drives: &[Drive]) -> BTreeMap
     free
 }
 
-fn room_view(policy: &str, scheme: Scheme, nodes: &[NodeRoom]) -> RoomView {
+fn room_view(policy: &str, scheme: Scheme, nodes: &[NodeFreeSpace]) -> RoomView {
     let Scheme {
         layout, protect, ..
     } = scheme;

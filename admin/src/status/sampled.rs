@@ -94,7 +94,7 @@ impl<T: Clone + Send + 'static> Sampled<T> {
 
 /// How long callers wait for a query. It is enough to connect to a database server on another
 /// continent, and well below Prometheus's 10 s for a scrape.
-pub(crate) const QUERY_LIMIT: Duration = Duration::from_secs(3);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {

@@ -43,9 +43,9 @@ struct KnownPolicies {
 struct PolicyUse {
     policy: String,
     /// The other regions that a write may have to wait for, depending on the commit mode.
-    awaited: Vec<Region>,
+    awaited_regions: Vec<Region>,
     /// Whether filters or replication rules give some objects other regions.
-    varies: bool,
+    varies_by_object: bool,
 }
 
 /// Whether the storage policies can be written, according to the code that places fragments on
@@ -161,7 +161,7 @@ impl KnownPolicies {
             .iter()
             .chain(self.all.is_empty().then_some(&assumed))
         {
-            if let Some(cause) = shortfall(policy, region, drives, Writes::Owing) {
+            if let Some(cause) = shortfall(policy, region, drives, Writes::NeedsRepair) {
                 let name = &policy.name;
                 let is_used = self.uses.iter().any(|it| it.policy == *name);
                 writability.is_writable &= name != DEFAULT_POLICY && !is_used;
@@ -173,7 +173,7 @@ impl KnownPolicies {
         let mut are_all_stopped = !self.uses.is_empty();
         for used in &self.uses {
             let reason = used.stopped_by_regions(&self.all, drives);
-            are_all_stopped &= reason.is_some() && !used.varies;
+            are_all_stopped &= reason.is_some() && !used.varies_by_object;
             let reason = reason.filter(|it| !writability.reasons.contains(it));
             writability.waiting_for_regions.extend(reason.clone());
             writability.reasons.extend(reason);
@@ -186,14 +186,14 @@ impl KnownPolicies {
 impl PolicyUse {
     fn of(bucket: &Bucket, policies: &[Policy], here: &Region) -> Option<Self> {
         let policy = policies.iter().find(|it| it.name == bucket.policy)?;
-        let counts = |region: &Region| {
+        let is_awaited = |region: &Region| {
             region != here && bucket.admits(region) && !bucket.replication.waived.contains(region)
         };
         let regions = policy.regions.iter().map(|it| it.region.clone());
         Some(Self {
             policy: policy.name.clone(),
-            awaited: regions.filter(counts).collect(),
-            varies: !policy.filters.is_empty() || !bucket.replication.rules.is_empty(),
+            awaited_regions: regions.filter(is_awaited).collect(),
+            varies_by_object: !policy.filters.is_empty() || !bucket.replication.rules.is_empty(),
         })
     }
 
@@ -203,11 +203,11 @@ impl PolicyUse {
         let policy = policies.iter().find(|it| it.name == self.policy)?;
         let may_miss = match policy.commit {
             CommitMode::Async => return None,
-            CommitMode::SemiSync(min) => self.awaited.len().saturating_sub(min.into()),
+            CommitMode::SemiSync(min) => self.awaited_regions.len().saturating_sub(min.into()),
             CommitMode::Sync => 0,
         };
         let unable = self
-            .awaited
+            .awaited_regions
             .iter()
             .filter(|it| !can_write(policy, it, drives));
         let unable: Vec<&str> = unable.map(Region::as_str).collect();

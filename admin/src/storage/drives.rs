@@ -38,7 +38,7 @@ async fn list(admin: &Admin, _: &Call<api::ListDrives>) -> Reply<DrivesView> {
 
 async fn add(admin: &Admin, call: &Call<api::AddDrive>) -> Reply<AddedView> {
     let new: AddDrive = call.body()?;
-    let added = admin.upkeep.add_drive(new).await?;
+    let added = admin.maintenance_control.add_drive(new).await?;
     admin.reshare_keys().await;
     Ok(added)
 }
@@ -53,7 +53,7 @@ async fn remove(admin: &Admin, call: &Call<api::RemoveDrive>) -> Reply<RemovedVi
         Some(_) => return Err(AdminError::invalid("`lost` must be `tell` or `accept`")),
     };
     let drive = drive(&call.params.id)?;
-    let mut view = admin.upkeep.remove_drive(drive, mode).await?;
+    let mut view = admin.maintenance_control.remove_drive(drive, mode).await?;
     admin.reshare_keys().await;
     view.promise = admin.promise_after_removal().await;
     Ok(view)
@@ -61,13 +61,19 @@ async fn remove(admin: &Admin, call: &Call<api::RemoveDrive>) -> Reply<RemovedVi
 
 async fn drain(admin: &Admin, call: &Call<api::DrainDrive>) -> Reply<DoneView> {
     let drive = drive(&call.params.id)?;
-    admin.upkeep.drain_drives(vec![drive], true).await?;
+    admin
+        .maintenance_control
+        .drain_drives(vec![drive], true)
+        .await?;
     done(format!("drive {drive} is draining"))
 }
 
 async fn undrain(admin: &Admin, call: &Call<api::UndrainDrive>) -> Reply<DoneView> {
     let drive = drive(&call.params.id)?;
-    admin.upkeep.drain_drives(vec![drive], false).await?;
+    admin
+        .maintenance_control
+        .drain_drives(vec![drive], false)
+        .await?;
     done(format!("drive {drive} is in use again"))
 }
 
@@ -75,14 +81,17 @@ async fn set_class(admin: &Admin, call: &Call<api::SetDriveClass>) -> Reply<Done
     let drive = drive(&call.params.id)?;
     let change: SetDriveClass = call.body()?;
     let class = change.class.clone();
-    admin.upkeep.set_drive_class(drive, change).await?;
+    admin
+        .maintenance_control
+        .set_drive_class(drive, change)
+        .await?;
     done(format!("drive {drive} has class {class}"))
 }
 
 async fn replace(admin: &Admin, call: &Call<api::ReplaceDrive>) -> Reply<AddedView> {
     let old = drive(&call.params.id)?;
     let new: AddDrive = call.body()?;
-    let added = admin.upkeep.replace_drive(old, new).await?;
+    let added = admin.maintenance_control.replace_drive(old, new).await?;
     admin.reshare_keys().await;
     Ok(added)
 }
@@ -94,16 +103,16 @@ fn drive(id: &str) -> Result<DriveId, AdminError> {
 
 impl Admin {
     /// Returns all drives, including changes that another worker has just made.
-    pub(crate) async fn drives_now(&self) -> Vec<Drive> {
-        self.upkeep.drives.host.reload().await;
+    pub(crate) async fn reload_drives(&self) -> Vec<Drive> {
+        self.maintenance_control.drives.host.reload().await;
         self.drives.drives()
     }
 
     /// Returns the views of all drives, sorted by node and folder.
     pub(crate) async fn drive_views(&self) -> Vec<DriveView> {
-        let mut drives = self.drives_now().await;
+        let mut drives = self.reload_drives().await;
         drives.sort_by(|a, b| (&a.node, &a.path).cmp(&(&b.node, &b.path)));
-        let mut draining = self.upkeep.draining().await;
+        let mut draining = self.maintenance_control.draining().await;
         let view = |drive: Drive| DriveView {
             draining: draining.remove(&drive.id),
             ..DriveView::from(drive)

@@ -1,7 +1,7 @@
 //! Chooses how many drives hold SQLite's journal, the copy of the metadata on the drives. It must
 //! survive as many drive losses as any storage policy or stored object does.
 //!
-//! A command that changes the drives or the policies calls [`fit`], which never reduces the number
+//! A command that changes the drives or the policies calls [`resize_after_change`], which never reduces the number
 //! of copies. After a policy is weakened, stored objects may still have the stronger layout. So
 //! only [`follow`] reduces the number, once the *census*, the background count of all blobs, shows
 //! that none is left.
@@ -49,7 +49,7 @@ pub async fn required(metadata: &Metadata) -> Result<JournalSize, MetadataError>
 
 /// Applies a committed change of drives or policies to the journal. Waits for the resize, but a
 /// large database may take longer than the wait.
-pub(crate) async fn fit(metadata: &Metadata) {
+pub(crate) async fn resize_after_change(metadata: &Metadata) {
     resize(metadata, COMMAND_WAIT).await;
 }
 
@@ -76,7 +76,7 @@ pub async fn follow(
     loop {
         if let Some((mut size, may_lose)) = read(&metadata).await {
             let (stored, counted_ms) = (census.borrow_and_update().as_ref())
-                .map_or((0, 0), |it| (it.most_parity, it.as_of_ms));
+                .map_or((0, 0), |it| (it.max_parity, it.as_of_ms));
             size.may_lose = size.may_lose.max(stored.into());
             if size.may_lose >= may_lose {
                 too_large_since_ms = None;

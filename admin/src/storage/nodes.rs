@@ -80,7 +80,11 @@ async fn check_stop(admin: &Admin, call: &Call<api::CheckNodeStop>) -> Reply<Nod
     }
     let (survey, _) = set.survey(admin.marks.as_ref()).await?;
     let mut reasons = survey.obstacles(&admin.metadata, &stopping).await?;
-    let database = admin.observer().gather().await.database_stop(&stopping);
+    let database = admin
+        .fact_collector()
+        .gather()
+        .await
+        .database_stop(&stopping);
     reasons.extend(database.obstacles.iter().cloned());
     Ok(NodeStopView {
         may_stop: reasons.is_empty(),

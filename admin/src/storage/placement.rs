@@ -5,7 +5,7 @@
 //! loss of nodes or zones.
 //!
 //! A *pool* is the drives of one class in one region. [`Writes`] is the outcome of a placement,
-//! from best to worst: all fragments are stored (`Whole`), some are left for repair (`Owing`), or
+//! from best to worst: all fragments are stored (`Whole`), some are left for repair (`NeedsRepair`), or
 //! the write is refused (`Blocked`).
 
 use std::collections::BTreeSet;
@@ -72,16 +72,16 @@ pub(crate) fn shortfall(
     shortfall_in_pools(policy, region, drives, tolerated, |_| true)
 }
 
-/// Like `shortfall`, but considers only the layouts in the pools that satisfy `counts`.
+/// Like `shortfall`, but considers only the layouts in the pools that satisfy `is_relevant`.
 pub(crate) fn shortfall_in_pools(
     policy: &Policy,
     region: &Region,
     drives: &[Drive],
     tolerated: Writes,
-    counts: impl Fn(&Pool) -> bool,
+    is_relevant: impl Fn(&Pool) -> bool,
 ) -> Option<Shortfall> {
     let mut schemes = policy.schemes_in(region);
-    schemes.retain(|scheme| counts(&scheme.pool));
+    schemes.retain(|scheme| is_relevant(&scheme.pool));
     let mut cases = schemes.iter().map(|scheme| WhatIf::new(drives, scheme));
     let case = cases.find(|case| case.writes() > tolerated)?;
     let online = drives.iter().filter(|it| case.pool.can_write(it, 0));
@@ -91,7 +91,7 @@ pub(crate) fn shortfall_in_pools(
     };
     let needed = match tolerated {
         Writes::Whole => case.layout.width(),
-        Writes::Owing | Writes::Blocked => case.layout.k() + case.spares_at_acknowledgement(),
+        Writes::NeedsRepair | Writes::Blocked => case.layout.k() + case.spares_at_acknowledgement(),
     };
     Some(Shortfall {
         layout: case.layout,
@@ -107,12 +107,12 @@ pub(crate) fn shortfall_in_pools(
 /// Returns whether `drives` can accept the writes of `policy`, possibly with fragments left for
 /// repair.
 pub(crate) fn can_write(policy: &Policy, region: &Region, drives: &[Drive]) -> bool {
-    shortfall(policy, region, drives, Writes::Owing).is_none()
+    shortfall(policy, region, drives, Writes::NeedsRepair).is_none()
 }
 
 /// Returns the shortfall if a region accepts the writes of `previous`, but refuses those of
 /// `policy` because of a new drive class.
-pub(crate) fn lacks_new_class(
+pub(crate) fn new_class_shortfall(
     previous: &Policy,
     policy: &Policy,
     region: &Region,
@@ -120,7 +120,7 @@ pub(crate) fn lacks_new_class(
 ) -> Option<Shortfall> {
     let before = previous.schemes_in(region);
     let is_new = |pool: &Pool| before.iter().all(|it| it.pool != *pool);
-    shortfall_in_pools(policy, region, drives, Writes::Owing, is_new)
+    shortfall_in_pools(policy, region, drives, Writes::NeedsRepair, is_new)
         .filter(|_| can_write(previous, region, drives))
 }
 
@@ -169,7 +169,8 @@ pub(crate) mod tests {
     fn a_change_of_class_is_refused_only_if_it_stops_writes_that_work() {
         let drives = drives_of(&["default", "default", "hdd", "hdd"]);
         let stops = |from, to| {
-            lacks_new_class(&policy_on(from), &policy_on(to), &drives[0].region, &drives).is_some()
+            new_class_shortfall(&policy_on(from), &policy_on(to), &drives[0].region, &drives)
+                .is_some()
         };
         assert!(stops("default", "nvme"));
         assert!(!stops("default", "hdd"));

@@ -13,7 +13,7 @@ use holdfast_admin_api::storage::policies::{
 };
 use holdfast_admin_api::units::count;
 use holdfast_admin_api::{DEFAULT_POLICY, api};
-use holdfast_erasure::forecast::what_if::{Writes, as_if_well};
+use holdfast_erasure::forecast::what_if::{Writes, as_if_healthy};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::{Policy, PolicyUse};
@@ -24,7 +24,7 @@ use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, deleted, handlers};
 use crate::state::Admin;
 use crate::storage::journal_size;
-use crate::storage::placement::{Shortfall, can_write, lacks_new_class, shortfall};
+use crate::storage::placement::{Shortfall, can_write, new_class_shortfall, shortfall};
 
 handlers!(Admin: list, create, show, update, delete, check::check, preview::preview);
 
@@ -50,7 +50,7 @@ async fn create(admin: &Admin, call: &Call<api::CreateStoragePolicy>) -> Reply<P
         Err(error) => Err(error.into()),
         Ok(()) => {
             tracing::info!(policy = name, "created a policy");
-            journal_size::fit(&admin.metadata).await;
+            journal_size::resize_after_change(&admin.metadata).await;
             admin.reshare_keys().await;
             Ok(PolicyView::from(policy))
         }
@@ -78,8 +78,8 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
             tracing::info!(policy = name, generation, "changed a policy");
             // Wake the census, which counts the stored objects by their redundancy. The reported
             // protection must include the objects written with the previous layout.
-            let _is_local = admin.upkeep.workers.wake("census");
-            journal_size::fit(&admin.metadata).await;
+            let _is_local = admin.maintenance_control.workers.wake("census");
+            journal_size::resize_after_change(&admin.metadata).await;
             admin.reshare_keys().await;
             Ok(PolicyView::from(policy))
         }
@@ -147,14 +147,14 @@ impl Admin {
 
     /// Returns the drives in use in all regions, as if they were online and empty.
     async fn drives_in_use(&self) -> Reply<Vec<Drive>> {
-        let mut drives = self.drives_now().await;
+        let mut drives = self.reload_drives().await;
         let mut records = self.metadata.drive_records().await?;
         records.retain(|record| record.duty == DriveDuty::InUse);
         drives.retain(|drive| records.iter().any(|record| record.id == drive.id));
         // The drives of other regions are taken from their last records.
         let elsewhere = records.into_iter().filter_map(|record| record.drive);
         drives.extend(elsewhere.filter(|drive| drive.region != self.facts.region));
-        Ok(drives.iter().map(as_if_well).collect())
+        Ok(drives.iter().map(as_if_healthy).collect())
     }
 
     /// Checks that the drives in use, if all were healthy, could hold the policy's layouts in this
@@ -202,10 +202,10 @@ impl Admin {
         let mut records = self.metadata.drive_records().await?;
         records.retain(|record| record.duty == DriveDuty::InUse);
         let drives = records.iter().filter_map(|record| record.drive.as_ref());
-        let drives: Vec<Drive> = drives.map(as_if_well).collect();
+        let drives: Vec<Drive> = drives.map(as_if_healthy).collect();
         for region in self.regions().await? {
             if region != self.facts.region
-                && let Some(cause) = lacks_new_class(previous, policy, &region, &drives)
+                && let Some(cause) = new_class_shortfall(previous, policy, &region, &drives)
             {
                 return Err(AdminError::invalid(format!(
                     "this change would stop writes in region {region}: {cause}; add drives of that class \
@@ -219,7 +219,7 @@ impl Admin {
     /// Refuses a change that stops writes in this region while drives are offline.
     fn check_writes_continue(&self, previous: &Policy, policy: &Policy) -> Result<(), AdminError> {
         let (here, drives) = (&self.facts.region, self.drives.drives());
-        match shortfall(policy, here, &drives, Writes::Owing) {
+        match shortfall(policy, here, &drives, Writes::NeedsRepair) {
             Some(cause) if can_write(previous, here, &drives) => Err(AdminError::invalid(format!(
                 "this change would stop writes: {cause}; bring the other drives back first, or use --force"
             ))),

@@ -32,13 +32,13 @@ async fn space(admin: &Admin, call: &Call<api::GetSpace>) -> Reply<SpaceReportVi
         None => MAX_COUNTED_ROWS,
     };
     let (metadata, facts) = (&admin.metadata, admin.gather_facts().await);
-    let mut uses = Vec::from(in_buckets(metadata, max_rows).await?);
+    let mut uses = Vec::from(bucket_uses(metadata, max_rows).await?);
     let histories = history::all(metadata).await?.into_iter();
-    uses.push(SNAPSHOTS.shared_by(histories.map(|it| (it.bucket, it.kept.bytes))));
+    uses.push(SNAPSHOTS.sum_shares(histories.map(|it| (it.bucket, it.kept.bytes))));
     let has_regions = facts.regions().len() > 1;
-    let regional = for_regions(admin, max_rows).await?.into_iter();
+    let regional = regional_uses(admin, max_rows).await?.into_iter();
     uses.extend(regional.filter(|it| has_regions || it.bytes > 0));
-    uses.extend(deleted(metadata, facts.old_copies(), max_rows).await?);
+    uses.extend(deleted_data_uses(metadata, facts.old_copies(), max_rows).await?);
     uses.push(ORPHANS.not_counted());
     if let Some(to_free) = facts.advice_on_minio_files() {
         uses.push(SpaceUseView {
@@ -52,7 +52,7 @@ async fn space(admin: &Admin, call: &Call<api::GetSpace>) -> Reply<SpaceReportVi
     })
 }
 
-async fn in_buckets(metadata: &Metadata, max_rows: u64) -> Reply<[SpaceUseView; 3]> {
+async fn bucket_uses(metadata: &Metadata, max_rows: u64) -> Reply<[SpaceUseView; 3]> {
     let buckets = metadata.bucket_space().await?;
     let old = metadata.noncurrent_bytes(&buckets, max_rows).await?;
     let old_bytes = BTreeMap::from_iter(old.by_bucket);
@@ -61,17 +61,17 @@ async fn in_buckets(metadata: &Metadata, max_rows: u64) -> Reply<[SpaceUseView; 
         (it.name.clone(), it.version_bytes.saturating_sub(old_bytes))
     });
     Ok([
-        bounded(OBJECTS.shared_by(current), old.is_partial, Bound::AtMost),
-        bounded(
-            OLD_VERSIONS.shared_by(old_bytes),
+        with_bound(OBJECTS.sum_shares(current), old.is_partial, Bound::AtMost),
+        with_bound(
+            OLD_VERSIONS.sum_shares(old_bytes),
             old.is_partial,
             Bound::AtLeast,
         ),
-        OPEN_UPLOADS.shared_by(buckets.into_iter().map(|it| (it.name, it.part_bytes))),
+        OPEN_UPLOADS.sum_shares(buckets.into_iter().map(|it| (it.name, it.part_bytes))),
     ])
 }
 
-async fn for_regions(admin: &Admin, max_rows: u64) -> Reply<[SpaceUseView; 4]> {
+async fn regional_uses(admin: &Admin, max_rows: u64) -> Reply<[SpaceUseView; 4]> {
     let (points, loss_points, fallbacks, copies) = tokio::try_join!(
         admin.metadata.safe_points(),
         admin.metadata.loss_points(),
@@ -88,20 +88,24 @@ async fn for_regions(admin: &Admin, max_rows: u64) -> Reply<[SpaceUseView; 4]> {
         Some((view.region.to_string(), view.spool?.bytes))
     });
     Ok([
-        SAFE_POINTS.shared_by(by_bucket),
-        bounded(
-            FALLBACKS.shared_by(fallbacks.by_bucket),
+        SAFE_POINTS.sum_shares(by_bucket),
+        with_bound(
+            FALLBACKS.sum_shares(fallbacks.by_bucket),
             fallbacks.is_partial,
             Bound::AtLeast,
         ),
-        CACHED_COPIES.shared_by(copies.iter().map(|it| (it.region.to_string(), it.bytes))),
-        SPOOL.shared_by(spools),
+        CACHED_COPIES.sum_shares(copies.iter().map(|it| (it.region.to_string(), it.bytes))),
+        SPOOL.sum_shares(spools),
     ])
 }
 
 /// Divides the deleted data into the part that metadata backups keep, and the part that only awaits
 /// deletion.
-async fn deleted(metadata: &Metadata, moved: OldCopies, max_rows: u64) -> Reply<[SpaceUseView; 3]> {
+async fn deleted_data_uses(
+    metadata: &Metadata,
+    moved: OldCopies,
+    max_rows: u64,
+) -> Reply<[SpaceUseView; 3]> {
     let (totals, backups, restore_points, reconcile) = tokio::try_join!(
         metadata.totals_up_to(max_rows),
         metadata.backups(),
@@ -118,19 +122,19 @@ async fn deleted(metadata: &Metadata, moved: OldCopies, max_rows: u64) -> Reply<
         kind.to_free = RESTORE_POINTS;
         all_bytes
     } else if is_partial {
-        // There is too much garbage to count, and `held_by` would read all of it.
+        // There is too much garbage to count, and `bytes_held_by_backups` would read all of it.
         0
     } else {
-        let held = metadata.held_by(&backups).await?;
+        let held = metadata.bytes_held_by_backups(&backups).await?;
         held.into_iter().max().unwrap_or(0)
     };
     let may_hold_more = is_partial && (held_bytes > 0 || !backups.is_empty());
-    let garbage = GARBAGE.sized(all_bytes.saturating_sub(held_bytes));
+    let garbage = GARBAGE.with_bytes(all_bytes.saturating_sub(held_bytes));
     Ok([
-        bounded(kind.sized(held_bytes), may_hold_more, Bound::AtLeast),
-        bounded(garbage, is_partial, Bound::AtLeast),
-        bounded(
-            MOVED_FRAGMENTS.sized(moved.bytes),
+        with_bound(kind.with_bytes(held_bytes), may_hold_more, Bound::AtLeast),
+        with_bound(garbage, is_partial, Bound::AtLeast),
+        with_bound(
+            MOVED_FRAGMENTS.with_bytes(moved.bytes),
             moved.is_partial,
             Bound::AtLeast,
         ),
@@ -144,7 +148,11 @@ fn drives_by_region(admin: &Admin) -> BTreeMap<String, SpaceView> {
             views.map(|it| (it.region, it.space)).collect()
         }
         None => {
-            let space = admin.upkeep.drives.host.space(&admin.drives.drives());
+            let space = admin
+                .maintenance_control
+                .drives
+                .host
+                .space(&admin.drives.drives());
             vec![(admin.facts.region.clone(), space)]
         }
     };
@@ -160,19 +168,19 @@ fn drives_by_region(admin: &Admin) -> BTreeMap<String, SpaceView> {
     by_region
 }
 
-fn bounded(mut view: SpaceUseView, is_partial: bool, bound: Bound) -> SpaceUseView {
+fn with_bound(mut view: SpaceUseView, is_partial: bool, bound: Bound) -> SpaceUseView {
     view.bound = is_partial.then_some(bound);
     view
 }
 
-struct Kind {
+struct SpaceCategory {
     name: &'static str,
     title: &'static str,
     to_free: &'static str,
 }
 
-impl Kind {
-    fn sized(&self, bytes: u64) -> SpaceUseView {
+impl SpaceCategory {
+    fn with_bytes(&self, bytes: u64) -> SpaceUseView {
         SpaceUseView {
             kind: self.name.to_owned(),
             title: self.title.to_owned(),
@@ -184,51 +192,51 @@ impl Kind {
     }
 
     fn not_counted(&self) -> SpaceUseView {
-        bounded(self.sized(0), true, Bound::NotCounted)
+        with_bound(self.with_bytes(0), true, Bound::NotCounted)
     }
 
     /// Sums the bytes of each bucket or region, and notes the largest. A name may occur several
     /// times.
-    fn shared_by(&self, shares: impl IntoIterator<Item = (String, u64)>) -> SpaceUseView {
+    fn sum_shares(&self, shares: impl IntoIterator<Item = (String, u64)>) -> SpaceUseView {
         let mut by_name = BTreeMap::<_, u64>::new();
         for (name, bytes) in shares.into_iter().filter(|it| it.1 > 0) {
             *by_name.entry(name).or_default() += bytes;
         }
-        let mut view = self.sized(by_name.values().sum());
+        let mut view = self.with_bytes(by_name.values().sum());
         let largest = by_name.into_iter().max_by_key(|it| it.1);
         view.largest = largest.map(|(name, bytes)| LargestView { name, bytes });
         view
     }
 }
 
-const OBJECTS: Kind = Kind {
+const OBJECTS: SpaceCategory = SpaceCategory {
     name: "objects",
     title: "objects",
     to_free: "`aws s3 rm s3://BUCKET/KEY`, or a lifecycle rule. Versioning and snapshots keep a deleted object.",
 };
 
-const OLD_VERSIONS: Kind = Kind {
+const OLD_VERSIONS: SpaceCategory = SpaceCategory {
     name: "old-versions",
     title: "old versions",
     to_free: "`aws s3api delete-object --bucket BUCKET --key KEY --version-id ID`, or a lifecycle rule with \
               NoncurrentVersionExpiration.",
 };
 
-const OPEN_UPLOADS: Kind = Kind {
+const OPEN_UPLOADS: SpaceCategory = SpaceCategory {
     name: "open-uploads",
     title: "open uploads",
     to_free: "`aws s3api abort-multipart-upload --bucket BUCKET --key KEY --upload-id ID`, or a lifecycle rule with \
               AbortIncompleteMultipartUpload.",
 };
 
-const SNAPSHOTS: Kind = Kind {
+const SNAPSHOTS: SpaceCategory = SpaceCategory {
     name: "snapshots",
     title: "snapshots and forks",
     to_free: "`holdfast admin snapshot delete BUCKET NAME`, `holdfast admin history set BUCKET --window off` or \
               `holdfast admin fork delete NAME`, which also deletes the fork's own objects. Each needs --yes.",
 };
 
-const SAFE_POINTS: Kind = Kind {
+const SAFE_POINTS: SpaceCategory = SpaceCategory {
     name: "safe-points",
     title: "snapshots: safe points",
     to_free: "It is freed when the regions catch up, or by `holdfast admin bucket safe-points BUCKET off`, after which the \
@@ -236,27 +244,27 @@ const SAFE_POINTS: Kind = Kind {
               have recovered from it.",
 };
 
-const FALLBACKS: Kind = Kind {
+const FALLBACKS: SpaceCategory = SpaceCategory {
     name: "fallbacks",
     title: "snapshots: fallbacks",
     to_free: "An overwritten version is freed when every region has the new one. `holdfast admin replication status` shows \
               the backlog.",
 };
 
-const CACHED_COPIES: Kind = Kind {
+const CACHED_COPIES: SpaceCategory = SpaceCategory {
     name: "cached-copies",
     title: "regional cache: copies",
     to_free: "`holdfast admin policy update POLICY --no-copies-on-demand`, and for pinned ones \
               `holdfast pin release s3://BUCKET/PREFIX --region REGION`.",
 };
 
-const SPOOL: Kind = Kind {
+const SPOOL: SpaceCategory = SpaceCategory {
     name: "spool",
     title: "regional cache: spool",
     to_free: "It is freed after an idle hour, and when a drive is nearly full.",
 };
 
-const BACKUPS: Kind = Kind {
+const BACKUPS: SpaceCategory = SpaceCategory {
     name: "metadata-backups",
     title: "kept for metadata backups",
     to_free: "`holdfast admin metadata backups forget ID`, after which that backup can't bring back deleted objects. \
@@ -269,20 +277,20 @@ const RESTORE_POINTS: &str = "No space is freed while there is a restore point: 
 const UNCONFIRMED_RESTORE: &str = "No space is freed until you have checked the restored metadata: \
                                    `holdfast admin metadata reconcile`.";
 
-const GARBAGE: Kind = Kind {
+const GARBAGE: SpaceCategory = SpaceCategory {
     name: "garbage",
     title: "garbage",
     to_free: "It is freed after the grace period, unless a metadata backup keeps it then. If it stays, look for the worker \
               sweep in `holdfast admin worker list`.",
 };
 
-const MOVED_FRAGMENTS: Kind = Kind {
+const MOVED_FRAGMENTS: SpaceCategory = SpaceCategory {
     name: "moved-fragments",
     title: "garbage: moved fragments",
     to_free: "It is freed like garbage. If it stays, look for the worker repair in `holdfast admin worker list`.",
 };
 
-const ORPHANS: Kind = Kind {
+const ORPHANS: SpaceCategory = SpaceCategory {
     name: "orphans",
     title: "garbage: orphans",
     to_free: "Data that the metadata does not know. It is small, except after a restore of the metadata: then it holds all later \
@@ -290,7 +298,7 @@ const ORPHANS: Kind = Kind {
               quarantine of a week has ended.",
 };
 
-const MINIO_FILES: Kind = Kind {
+const MINIO_FILES: SpaceCategory = SpaceCategory {
     name: "minio-files",
     title: "MinIO's files",
     // The advice is filled in later, because it depends on the drives and the imports.

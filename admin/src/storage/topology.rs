@@ -87,7 +87,7 @@ async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
             "name a `zone`, a `node` or a `drive`; for a whole region see `holdfast admin region plan`",
         ));
     }
-    admin.upkeep.drives.host.reload().await;
+    admin.maintenance_control.drives.host.reload().await;
     let mut drives = admin.drives_of_all_regions();
     let region = unit
         .region
@@ -135,7 +135,7 @@ fn write_effect(policy: &Policy, region: &Region, remaining: &[Drive]) -> WriteE
             shortfall(policy, region, remaining, tolerated)?.to_string(),
         ))
     };
-    let (effect, reason) = lack(Writes::Owing, WriteEffect::Stopped)
+    let (effect, reason) = lack(Writes::NeedsRepair, WriteEffect::Stopped)
         .or_else(|| lack(Writes::Whole, WriteEffect::Degraded))
         .unwrap_or((WriteEffect::Unaffected, String::new()));
     WriteEffectView {

@@ -31,8 +31,8 @@ use holdfast_types::{
 };
 use holdfast_workers::healing::verify::Verifier as StoreVerifier;
 use holdfast_workers::{
-    DrainHandle, EventFacts, Misplaced, Notifier, RebalanceHandle, ReencodeHandle, RepairHandle,
-    Risk, SpreadHandle, Workers,
+    CommonEventFields, DrainHandle, Misplaced, Notifier, RebalanceHandle, ReencodeHandle,
+    RepairHandle, Risk, SpreadHandle, Workers,
 };
 use http::header::CACHE_CONTROL;
 use http::{Request, StatusCode};
@@ -177,7 +177,7 @@ impl Server {
             cluster: facts.cluster,
             file: folder.path().join("master-keys"),
             drives: Vec::new(),
-            strangers: Vec::new(),
+            unrecorded_drives: Vec::new(),
             server_folders: Vec::new(),
         };
         let master_keys = MasterKeys::open(places, None, &metadata, &clock).await;
@@ -193,7 +193,7 @@ impl Server {
             keyring: master_keys.keyring(),
             new_bucket_ownership: Default::default(),
         });
-        let upkeep = upkeep(&metadata, &clock, folder.path()).await;
+        let maintenance_control = maintenance_control(&metadata, &clock, folder.path()).await;
         let verification = Arc::new(LiveVerification::new(StoreVerifier {
             metadata: metadata.clone(),
             blobs: blobs.clone(),
@@ -203,7 +203,7 @@ impl Server {
             region: region.clone(),
             grace_ms: 0,
             is_live: true,
-            patience: Duration::ZERO,
+            wait_budget: Duration::ZERO,
         }));
         let backups = Backups {
             metadata: metadata.clone(),
@@ -211,23 +211,24 @@ impl Server {
             verification: Arc::clone(&verification),
             gateway,
             clock: Arc::clone(&clock),
-            upkeep: Arc::clone(&upkeep),
+            maintenance_control: Arc::clone(&maintenance_control),
         };
-        let events = EventFacts {
+        let events = CommonEventFields {
             region: region.clone(),
             owner_id: "owner".to_owned(),
         };
-        let patience = Duration::from_secs(60);
-        let (_, webhooks) = Notifier::new(metadata.clone(), events, Arc::clone(&clock), patience);
+        let wait_budget = Duration::from_secs(60);
+        let (_, webhooks) =
+            Notifier::new(metadata.clone(), events, Arc::clone(&clock), wait_budget);
         let risk = Risk {
             weakest: None,
-            most_parity: 0,
+            max_parity: 0,
             as_of_ms: 1,
             blobs: 10,
             at_risk_by_spares: [(1, 4)].into(),
             unknown: 0,
             misplaced: Misplaced::default(),
-            relied_on: [].into(),
+            trusted_drives: [].into(),
         };
         let credentials = Arc::new(MetadataCredentials::new(metadata.clone()));
         let admin = Admin {
@@ -260,7 +261,7 @@ impl Server {
             drives,
             risk: watch::channel(Some(risk)).1,
             marks: None,
-            upkeep,
+            maintenance_control,
             nodes: None,
             links: holdfast_links::Engine::new(backups.gateway.clone()),
             backups,
@@ -370,7 +371,11 @@ pub(super) fn signed(
 }
 
 /// Builds background maintenance with no running workers and no drives.
-async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc<Maintenance> {
+async fn maintenance_control(
+    metadata: &Metadata,
+    clock: &Arc<dyn Clock>,
+    data: &Path,
+) -> Arc<Maintenance> {
     let workers = Workers::new();
     let cluster = ClusterId::from_bytes([9; 16]);
     let store = LocalStore::open(cluster, Vec::new(), StoreConfig::default()).await;
@@ -393,7 +398,7 @@ async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc
         metadata: metadata.clone(),
         host: Arc::new(local),
         workers: workers.clone(),
-        changing: tokio::sync::Mutex::new(()),
+        change_lock: tokio::sync::Mutex::new(()),
     });
     Arc::new(Maintenance {
         metadata: metadata.clone(),

@@ -7,7 +7,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::webhooks::dead_letters::{
     DeadLetterView, DeadLettersView, LettersAsked, LettersDoneView,
 };
-use holdfast_metadata::events::{DeadLetter, Letters};
+use holdfast_metadata::events::{DeadLetter, LetterSelection};
 use holdfast_metadata::model::ChangeCursor;
 
 use crate::http::error::AdminError;
@@ -97,12 +97,14 @@ fn dead_letter_view(letter: DeadLetter) -> DeadLetterView {
 
 /// Returns the dead letters that a request selects. It must name some or select all explicitly: an
 /// empty list is an error.
-fn selected_letters(request: &LettersAsked) -> Result<Letters, AdminError> {
+fn selected_letters(request: &LettersAsked) -> Result<LetterSelection, AdminError> {
     match (request.all, request.letters.as_slice()) {
-        (true, []) => Ok(Letters::After(ChangeCursor::default())),
+        (true, []) => Ok(LetterSelection::After(ChangeCursor::default())),
         (false, [_, ..]) if request.letters.len() <= MAX_PAGE => {
             let cursors = request.letters.iter().map(|id| cursor(id));
-            Ok(Letters::These(cursors.collect::<Result<_, _>>()?))
+            Ok(LetterSelection::AtPositions(
+                cursors.collect::<Result<_, _>>()?,
+            ))
         }
         _ => Err(AdminError::invalid(format!(
             "name 1 to {MAX_PAGE} dead letters, or select all"
@@ -174,10 +176,10 @@ mod tests {
         };
         assert_eq!(
             selected_letters(r#"{"all": true}"#),
-            Some(Ok(Letters::After(start)))
+            Some(Ok(LetterSelection::After(start)))
         );
         let one = selected_letters(r#"{"letters": ["0-1"]}"#);
-        assert_matches!(one, Some(Ok(Letters::These(selection))) if selection.len() == 1);
+        assert_matches!(one, Some(Ok(LetterSelection::AtPositions(selection))) if selection.len() == 1);
         let many = format!("{{\"letters\": [{}\"0-1\"]}}", "\"0-1\",".repeat(MAX_PAGE));
         for bad in [
             "",

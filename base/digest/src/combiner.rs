@@ -52,7 +52,7 @@ pub(crate) struct StreamId(u64);
 
 /// The condition that a stream's task waits for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Until {
+pub(crate) enum WaitFor {
     /// The stream can accept more bytes.
     HasCapacity,
     /// All bytes of the stream are hashed.
@@ -131,7 +131,7 @@ impl Combiner {
         }
     }
 
-    /// Returns the MD5 state after all pieces. The caller must first wait for [`Until::Empty`].
+    /// Returns the MD5 state after all pieces. The caller must first wait for [`WaitFor::Empty`].
     pub(crate) fn state(&self, id: StreamId) -> State {
         let mut shared = self.lock();
         let stream = shared.stream(id);
@@ -144,23 +144,23 @@ impl Combiner {
     pub(crate) fn poll_run(
         &self,
         id: StreamId,
-        until: Until,
+        until: WaitFor,
         context: &mut Context<'_>,
     ) -> Poll<Option<Run<'_>>> {
         let mut shared = self.lock();
         let is_ready = shared.ready.contains(&id);
-        let is_worth_it = shared.ready.len() >= shared.streams.len().min(self.lanes);
-        let is_nobody_hashing = shared.runs == 0;
-        let max_waiting = match shared.streams.len() == 1 && !is_nobody_hashing {
+        let can_fill_lanes = shared.ready.len() >= shared.streams.len().min(self.lanes);
+        let is_idle = shared.runs == 0;
+        let max_waiting = match shared.streams.len() == 1 && !is_idle {
             true => scaled(MAX_WAITING_SINGLE_STREAM).max(MAX_WAITING),
             false => MAX_WAITING,
         };
         let stream = shared.stream(id);
         let (is_satisfied, has_to_hash) = match until {
-            Until::Empty => (stream.waiting_len == 0, true),
-            Until::HasCapacity => {
+            WaitFor::Empty => (stream.waiting_len == 0, true),
+            WaitFor::HasCapacity => {
                 let is_full = stream.waiting_len >= max_waiting;
-                (!is_full, is_worth_it || is_full && is_nobody_hashing)
+                (!is_full, can_fill_lanes || is_full && is_idle)
             }
         };
         if is_ready && has_to_hash {
@@ -173,14 +173,14 @@ impl Combiner {
         Poll::Pending
     }
 
-    fn start_run(&self, shared: &mut Shared, id: StreamId, until: Until) -> Run<'_> {
+    fn start_run(&self, shared: &mut Shared, id: StreamId, until: WaitFor) -> Run<'_> {
         let waiting_len = shared.stream(id).waiting_len;
         Run {
             combiner: self,
             lanes: shared.take_lanes(id, self.lanes),
             needed_len: match until {
-                Until::Empty => waiting_len,
-                Until::HasCapacity => (waiting_len + 1).saturating_sub(MAX_WAITING),
+                WaitFor::Empty => waiting_len,
+                WaitFor::HasCapacity => (waiting_len + 1).saturating_sub(MAX_WAITING),
             },
             is_only_stream: shared.streams.len() == 1,
         }

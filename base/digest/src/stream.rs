@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use bytes::{Buf, Bytes};
 
-use crate::combiner::{Combiner, StreamId, Until};
+use crate::combiner::{Combiner, StreamId, WaitFor};
 use crate::kernel::{self, Block, INITIAL_STATE};
 
 /// Computes the MD5 of one body, together with the other bodies that the process is hashing.
@@ -77,13 +77,13 @@ impl Md5Stream {
     /// MiB if this is the only stream.
     pub fn update(&mut self, piece: Bytes) -> impl Future<Output = ()> + Send + use<'_> {
         self.take(piece);
-        self.hash(Until::HasCapacity)
+        self.hash(WaitFor::HasCapacity)
     }
 
     /// Returns the digest of all bytes that were added.
     pub async fn finish(mut self) -> [u8; 16] {
         self.enqueue_gathered();
-        self.hash(Until::Empty).await;
+        self.hash(WaitFor::Empty).await;
         let mut state = [self.id.map_or(INITIAL_STATE, |id| self.combiner.state(id))];
         kernel::compress(&mut state, &[self.padded_tail().as_chunks().0]);
         let mut digest = [0; 16];
@@ -136,11 +136,11 @@ impl Md5Stream {
     }
 
     /// Hashes pending bytes whenever it is this stream's turn, until the condition `until` is met.
-    async fn hash(&self, until: Until) {
+    async fn hash(&self, until: WaitFor) {
         let Some(id) = self.id else { return };
         let mut spawn = self
             .spawn
-            .filter(|_| self.len > LONG_LEN && matches!(until, Until::HasCapacity));
+            .filter(|_| self.len > LONG_LEN && matches!(until, WaitFor::HasCapacity));
         while let Some(run) = poll_fn(|context| self.combiner.poll_run(id, until, context)).await {
             if let Some(spawn) = spawn.take_if(|_| run.is_only_stream) {
                 spawn(Box::new(move || run.hash_while_only_stream()));

@@ -46,20 +46,21 @@ impl TokenBucket {
     /// Returns the time until a whole token is available, or `None` if one is available now.
     pub fn wait(&mut self, now: Instant) -> Option<Duration> {
         self.fill(now);
-        (self.balance < ONE).then(|| self.time_until(ONE))
+        (self.balance < ONE_TOKEN).then(|| self.time_until(ONE_TOKEN))
     }
 
     /// Takes tokens, overdrawing the balance if necessary. The debt is capped at two minutes of
     /// refill.
     pub fn take(&mut self, count: u64, now: Instant) {
         self.fill(now);
-        self.balance = (self.balance - i128::from(count) * ONE).max(-self.refill_during(MAX_DEBT));
+        self.balance =
+            (self.balance - i128::from(count) * ONE_TOKEN).max(-self.refill_during(MAX_DEBT));
     }
 
     /// Takes tokens without capping the debt, and returns the time until the debt is repaid.
     pub fn reserve(&mut self, count: u64, now: Instant) -> Duration {
         self.fill(now);
-        self.balance -= i128::from(count) * ONE;
+        self.balance -= i128::from(count) * ONE_TOKEN;
         self.time_until(0)
     }
 
@@ -73,8 +74,8 @@ impl TokenBucket {
         // Concurrent callers may arrive in a different order than they read the clock.
         let refill_during = self.refill_during(now.saturating_duration_since(self.as_of));
         self.as_of = self.as_of.max(now);
-        let most = self.refill_during(self.burst);
-        self.balance = self.balance.saturating_add(refill_during).min(most);
+        let capacity = self.refill_during(self.burst);
+        self.balance = self.balance.saturating_add(refill_during).min(capacity);
     }
 
     /// Returns the refill during `time`, in billionths of a token.
@@ -84,7 +85,7 @@ impl TokenBucket {
 }
 
 /// One token, in the unit of the balance.
-const ONE: i128 = 1_000_000_000;
+const ONE_TOKEN: i128 = 1_000_000_000;
 /// Maximum debt, in time to repay it, as in Ceph's object gateway. One huge object must not lock
 /// its reader out for hours, so any further debt is forgiven.
 const MAX_DEBT: Duration = Duration::from_secs(120);
@@ -201,8 +202,8 @@ mod tests {
             for (first, begin) in taken.iter().enumerate() {
                 for (last, end) in taken.iter().enumerate().skip(first) {
                     let nanos = end.duration_since(*begin).as_nanos();
-                    let most = u128::from(rate) + nanos * u128::from(rate) / 1_000_000_000;
-                    prop_assert!((last - first + 1) as u128 <= most);
+                    let capacity = u128::from(rate) + nanos * u128::from(rate) / 1_000_000_000;
+                    prop_assert!((last - first + 1) as u128 <= capacity);
                 }
             }
         }

@@ -33,7 +33,7 @@ impl CustomerKey {
 
     /// Wraps the data key of a blob.
     pub fn wrap(&self, blob: &[u8; 16], data: &DataKey) -> WrappedKey {
-        key::wrap(&self.0, WRAPS, blob, data)
+        key::wrap(&self.0, WRAP_PURPOSE, blob, data)
     }
 
     /// Unwraps the data key of a blob.
@@ -41,13 +41,13 @@ impl CustomerKey {
     /// # Errors
     /// `UnwrapError` if another key wrapped it.
     pub fn unwrap(&self, blob: &[u8; 16], wrapped: &[u8]) -> Result<DataKey, UnwrapError> {
-        key::unwrap(&self.0, WRAPS, blob, wrapped)
+        key::unwrap(&self.0, WRAP_PURPOSE, blob, wrapped)
     }
 
     /// Derives an ETag from the content's MD5, without revealing the MD5 to anyone who lacks the
     /// key. `write` is a unique id of the upload, so that no two uploads have the same ETag.
     pub fn etag(&self, write: &[u8; 16], md5: &[u8; 16]) -> [u8; 16] {
-        let derived = self.0.derive(ETAG, &[write, md5]);
+        let derived = self.0.derive(ETAG_PURPOSE, &[write, md5]);
         let mut etag = [0; 16];
         etag.copy_from_slice(&derived[..16]);
         etag
@@ -57,7 +57,7 @@ impl CustomerKey {
     /// service.
     #[must_use]
     pub fn for_context(&self, context: &[u8]) -> Self {
-        let derived = zeroize::Zeroizing::new(self.0.derive(CONTEXT, &[context]));
+        let derived = zeroize::Zeroizing::new(self.0.derive(CONTEXT_PURPOSE, &[context]));
         Self::new(&*derived).expect("a derived key has 32 bytes")
     }
 
@@ -67,12 +67,12 @@ impl CustomerKey {
         fill(&mut salt);
         KeyVerifier {
             salt: STANDARD.encode(salt),
-            code: STANDARD.encode(self.0.derive(VERIFIES, &[&salt])),
+            code: STANDARD.encode(self.0.derive(VERIFIER_PURPOSE, &[&salt])),
         }
     }
 
     /// Returns whether the verifier was made with this key. The comparison takes constant time.
-    pub fn is_of(&self, verifier: &KeyVerifier) -> bool {
+    pub fn matches_verifier(&self, verifier: &KeyVerifier) -> bool {
         let (Ok(salt), Ok(code)) = (
             STANDARD.decode(&verifier.salt),
             STANDARD.decode(&verifier.code),
@@ -80,7 +80,7 @@ impl CustomerKey {
             return false;
         };
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.0.bytes());
-        let message = [VERIFIES.as_bytes(), &salt].concat();
+        let message = [VERIFIER_PURPOSE.as_bytes(), &salt].concat();
         hmac::verify(&key, &message, &code).is_ok()
     }
 }
@@ -93,7 +93,7 @@ impl Clone for CustomerKey {
 
 impl PartialEq for CustomerKey {
     fn eq(&self, other: &Self) -> bool {
-        self.is_of(&other.verifier())
+        self.matches_verifier(&other.verifier())
     }
 }
 
@@ -117,10 +117,10 @@ pub struct KeyVerifier {
 
 /// The purpose labels for derived keys and codes, so that a value for one purpose is useless for
 /// another.
-const WRAPS: &str = "holdfast 1: a customer's key wraps a data key";
-const VERIFIES: &str = "holdfast 1: a customer's key is the one of this object";
-const CONTEXT: &str = "holdfast 1: a key of a key service for an encryption context";
-const ETAG: &str = "holdfast 1: an ETag under a customer's key";
+const WRAP_PURPOSE: &str = "holdfast 1: a customer's key wraps a data key";
+const VERIFIER_PURPOSE: &str = "holdfast 1: a customer's key is the one of this object";
+const CONTEXT_PURPOSE: &str = "holdfast 1: a key of a key service for an encryption context";
+const ETAG_PURPOSE: &str = "holdfast 1: an ETag under a customer's key";
 
 #[cfg(test)]
 mod tests {
@@ -131,13 +131,13 @@ mod tests {
         let key = CustomerKey::new(&[3; 32]).unwrap();
         let other = CustomerKey::new(&[4; 32]).unwrap();
         let verifier = key.verifier();
-        assert!(key.is_of(&verifier) && !other.is_of(&verifier));
+        assert!(key.matches_verifier(&verifier) && !other.matches_verifier(&verifier));
         assert_ne!(key.verifier(), verifier, "salted");
         let broken = KeyVerifier {
             salt: "?".to_owned(),
             ..verifier
         };
-        assert!(!key.is_of(&broken));
+        assert!(!key.matches_verifier(&broken));
         assert_eq!(format!("{key:?}"), "CustomerKey");
         assert!(CustomerKey::new(&[0; 31]).is_none() && CustomerKey::new(&[0; 33]).is_none());
         assert!(key == key.clone() && key != other);

@@ -2,7 +2,7 @@
 //! (encrypts) new data keys, and every master key can unwrap those that it wrapped.
 //!
 //! On a single server, the newest key wraps. When several processes share the stored data, the
-//! wrapping key must be one that all of them have. It is selected with [`Keyring::wrap_by`].
+//! wrapping key must be one that all of them have. It is selected with [`Keyring::set_wrapping_key`].
 //!
 //! A key's id is derived from the key, so an id can't be paired with the wrong key, and a typing
 //! error in a key is detected. All clones of a keyring share one set of keys, so a rotation applies
@@ -72,7 +72,7 @@ impl MasterKey {
     }
 
     fn of(secret: Secret, created_ms: u64) -> Self {
-        let id = hex::encode(&secret.derive(NAMES, &[])[..8]);
+        let id = hex::encode(&secret.derive(KEY_ID_PURPOSE, &[])[..8]);
         Self {
             id: MasterKeyId(id),
             secret,
@@ -220,7 +220,7 @@ impl Keyring {
     }
 
     /// Creates the keyring of a process that shares stored data with other processes. No key wraps
-    /// until [`Keyring::wrap_by`] selects one. `keys` may be empty.
+    /// until [`Keyring::set_wrapping_key`] selects one. `keys` may be empty.
     pub fn shared(keys: impl IntoIterator<Item = MasterKey>) -> Self {
         Self::of(deduplicate(keys), WrappingChoice::Shared(None))
     }
@@ -258,7 +258,7 @@ impl Keyring {
     ///
     /// # Errors
     /// If there is no wrapping key, or it is reserved for secrets.
-    pub fn wrapping_objects(&self) -> Result<Arc<MasterKey>, NoWrappingKey> {
+    pub fn wrapping_key_for_objects(&self) -> Result<Arc<MasterKey>, NoWrappingKey> {
         let ring = self.read();
         let key = ring.wrapping()?;
         match ring.reserved.contains(&key.id.0) {
@@ -280,7 +280,7 @@ impl Keyring {
 
     /// Selects the wrapping key by id, even if the keyring lacks that key. `None` disables
     /// wrapping.
-    pub fn wrap_by(&self, id: Option<String>) {
+    pub fn set_wrapping_key(&self, id: Option<String>) {
         self.change().wraps = WrappingChoice::Shared(id);
     }
 
@@ -322,8 +322,8 @@ impl Keyring {
         blob: &[u8; 16],
         data: &DataKey,
     ) -> Result<(MasterKeyId, WrappedKey), NoWrappingKey> {
-        let by = self.wrapping_objects()?;
-        let wrapped = key::wrap(&by.secret, WRAPS, blob, data);
+        let by = self.wrapping_key_for_objects()?;
+        let wrapped = key::wrap(&by.secret, WRAP_PURPOSE, blob, data);
         Ok((by.id.clone(), wrapped))
     }
 
@@ -341,7 +341,7 @@ impl Keyring {
         let keys = self.keys();
         let key = keys.iter().find(|key| key.id.as_str() == by);
         let key = key.ok_or_else(|| UnknownMasterKey(by.to_owned()))?;
-        Ok(key::unwrap(&key.secret, WRAPS, blob, wrapped))
+        Ok(key::unwrap(&key.secret, WRAP_PURPOSE, blob, wrapped))
     }
 }
 
@@ -362,8 +362,8 @@ fn deduplicate(keys: impl IntoIterator<Item = MasterKey>) -> Vec<Arc<MasterKey>>
 }
 
 /// Domain separation labels. A key or code derived for one purpose is useless for another.
-const WRAPS: &str = "holdfast 1: a master key wraps a data key";
-const NAMES: &str = "holdfast 1: a master key's name";
+const WRAP_PURPOSE: &str = "holdfast 1: a master key wraps a data key";
+const KEY_ID_PURPOSE: &str = "holdfast 1: a master key's name";
 
 #[cfg(test)]
 mod tests {
@@ -400,10 +400,10 @@ mod tests {
         let (data, blob) = (DataKey::random(), [5; 16]);
         let wrap = || ring.wrap(&blob, &data).map(|(by, _)| by);
         assert_eq!(wrap(), Err(NoWrappingKey::Undecided));
-        ring.wrap_by(Some(old_id.to_string()));
+        ring.set_wrapping_key(Some(old_id.to_string()));
         assert_eq!(wrap(), Ok(old_id.clone()));
         assert!(!ring.remove(&old_id) && ring.remove(&new_id));
-        ring.wrap_by(Some(new_id.to_string()));
+        ring.set_wrapping_key(Some(new_id.to_string()));
         assert_eq!(wrap(), Err(NoWrappingKey::Missing(new_id.to_string())));
         assert!(ring.remove(&old_id) && ring.keys().is_empty());
     }

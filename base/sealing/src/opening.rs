@@ -32,13 +32,13 @@ pub struct Open<S> {
     chunks: Chunks,
     chunk: u64,
     /// The ciphertext of the current chunk, as far as it has arrived.
-    filling: BytesMut,
+    chunk_buffer: BytesMut,
     /// Ciphertext that was read but not yet copied into a chunk.
     piece: Bytes,
     /// Number of content bytes in the current chunk that precede the requested range.
     skip: u64,
     /// Number of content bytes still to be returned.
-    left: u64,
+    remaining_len: u64,
 }
 
 impl<S> Open<S> {
@@ -49,10 +49,10 @@ impl<S> Open<S> {
             sealed,
             chunks: Chunks::new(key, content_len),
             chunk: span.first_chunk,
-            filling: BytesMut::new(),
+            chunk_buffer: BytesMut::new(),
             piece: Bytes::new(),
             skip: span.skip,
-            left: span.len,
+            remaining_len: span.len,
         }
     }
 
@@ -77,23 +77,23 @@ impl<S> Open<S> {
     /// incomplete.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, Tampered> {
         let wanted = self.chunks.len(self.chunk) + TAG_LEN as usize;
-        if self.filling.capacity() == 0 {
-            self.filling.reserve(wanted);
+        if self.chunk_buffer.capacity() == 0 {
+            self.chunk_buffer.reserve(wanted);
         }
-        let taken = (wanted - self.filling.len()).min(self.piece.len());
-        self.filling.extend_from_slice(&self.piece[..taken]);
+        let taken = (wanted - self.chunk_buffer.len()).min(self.piece.len());
+        self.chunk_buffer.extend_from_slice(&self.piece[..taken]);
         self.piece.advance(taken);
-        if self.filling.len() < wanted {
+        if self.chunk_buffer.len() < wanted {
             return Ok(None);
         }
-        let mut chunk = std::mem::take(&mut self.filling);
+        let mut chunk = std::mem::take(&mut self.chunk_buffer);
         self.chunks.open(self.chunk, &mut chunk)?;
         self.chunk += 1;
         // A chunk has at most 64 KiB.
         chunk.advance(self.skip as usize);
         self.skip = 0;
-        chunk.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
-        self.left -= chunk.len() as u64;
+        chunk.truncate(usize::try_from(self.remaining_len).unwrap_or(usize::MAX));
+        self.remaining_len -= chunk.len() as u64;
         Ok(Some(chunk.freeze()))
     }
 }
@@ -107,11 +107,11 @@ where
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
         let failed = |this: &mut Self, error| {
-            this.left = 0;
+            this.remaining_len = 0;
             Poll::Ready(Some(Err(error)))
         };
         loop {
-            if this.left == 0 {
+            if this.remaining_len == 0 {
                 return Poll::Ready(None);
             }
             match this.next_chunk() {
@@ -135,7 +135,7 @@ impl<S> std::fmt::Debug for Open<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Open")
             .field("chunk", &self.chunk)
-            .field("left", &self.left)
+            .field("left", &self.remaining_len)
             .finish_non_exhaustive()
     }
 }

@@ -27,8 +27,8 @@ pub struct Seal<S> {
     /// Content that was read but not yet copied into a chunk.
     piece: Bytes,
     /// The content of the current chunk, as far as it has arrived.
-    filling: BytesMut,
-    ended: bool,
+    chunk_buffer: BytesMut,
+    is_finished: bool,
 }
 
 impl<S> Seal<S> {
@@ -40,26 +40,26 @@ impl<S> Seal<S> {
             chunk: 0,
             last: chunks_of(content_len).saturating_sub(1),
             piece: Bytes::new(),
-            filling: BytesMut::new(),
-            ended: false,
+            chunk_buffer: BytesMut::new(),
+            is_finished: false,
         }
     }
 
     /// Copies buffered content into the current chunk. Returns whether the chunk is full.
     fn fill(&mut self) -> bool {
         let wanted = self.chunks.len(self.chunk);
-        if self.filling.capacity() == 0 {
-            self.filling.reserve((CHUNK_LEN + TAG_LEN) as usize);
+        if self.chunk_buffer.capacity() == 0 {
+            self.chunk_buffer.reserve((CHUNK_LEN + TAG_LEN) as usize);
         }
-        let taken = (wanted - self.filling.len()).min(self.piece.len());
-        self.filling.extend_from_slice(&self.piece[..taken]);
+        let taken = (wanted - self.chunk_buffer.len()).min(self.piece.len());
+        self.chunk_buffer.extend_from_slice(&self.piece[..taken]);
         self.piece.advance(taken);
-        self.filling.len() == wanted
+        self.chunk_buffer.len() == wanted
     }
 
     /// Encrypts and returns the current chunk, and moves on to the next.
-    fn sealed(&mut self) -> Bytes {
-        let mut chunk = std::mem::take(&mut self.filling);
+    fn seal_chunk(&mut self) -> Bytes {
+        let mut chunk = std::mem::take(&mut self.chunk_buffer);
         self.chunks.seal(self.chunk, &mut chunk);
         self.chunk += 1;
         chunk.freeze()
@@ -75,28 +75,28 @@ where
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
         loop {
-            if this.ended {
+            if this.is_finished {
                 return Poll::Ready(None);
             }
             let full = this.chunk <= this.last && this.fill();
             if full && this.chunk < this.last {
-                return Poll::Ready(Some(Ok(this.sealed())));
+                return Poll::Ready(Some(Ok(this.seal_chunk())));
             }
             if !this.piece.is_empty() {
                 // The content is longer than declared. The consumer rejects the excess length.
-                this.ended = true;
-                return Poll::Ready(Some(Ok(this.too_long())));
+                this.is_finished = true;
+                return Poll::Ready(Some(Ok(this.overlong_last_chunk())));
             }
             match ready!(Pin::new(&mut this.content).poll_next(cx)) {
                 Some(Ok(piece)) => this.piece = piece,
                 Some(Err(error)) => {
-                    this.ended = true;
+                    this.is_finished = true;
                     return Poll::Ready(Some(Err(error)));
                 }
                 None => {
-                    this.ended = true;
+                    this.is_finished = true;
                     if full {
-                        return Poll::Ready(Some(Ok(this.sealed())));
+                        return Poll::Ready(Some(Ok(this.seal_chunk())));
                     }
                 }
             }
@@ -106,9 +106,9 @@ where
 
 impl<S> Seal<S> {
     /// Returns the last chunk followed by zero bytes, which signal that the content was too long.
-    fn too_long(&mut self) -> Bytes {
+    fn overlong_last_chunk(&mut self) -> Bytes {
         let beyond = self.piece.len();
-        let mut all = BytesMut::from(&self.sealed()[..]);
+        let mut all = BytesMut::from(&self.seal_chunk()[..]);
         all.resize(all.len() + beyond, 0);
         all.freeze()
     }

@@ -38,12 +38,16 @@ impl Span {
             return None;
         }
         let first_chunk = range.start / CHUNK_LEN;
-        let behind_last = range.end.div_ceil(CHUNK_LEN);
-        let whole = behind_last * (CHUNK_LEN + TAG_LEN);
-        let all = sealed_len(content_len);
+        let end_chunk = range.end.div_ceil(CHUNK_LEN);
+        let chunks_end = end_chunk * (CHUNK_LEN + TAG_LEN);
+        let blob_len = sealed_len(content_len);
         Some(Self {
             first_chunk,
-            sealed: first_chunk * (CHUNK_LEN + TAG_LEN)..if whole < all { whole } else { all },
+            sealed: first_chunk * (CHUNK_LEN + TAG_LEN)..if chunks_end < blob_len {
+                chunks_end
+            } else {
+                blob_len
+            },
             skip: range.start - first_chunk * CHUNK_LEN,
             len: range.end - range.start,
         })

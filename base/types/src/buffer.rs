@@ -56,13 +56,13 @@ impl Memory {
 
     /// Returns the length without the padding for alignment.
     fn pooled_size(&self) -> usize {
-        self.bytes().len() / GRAIN * GRAIN
+        self.bytes().len() / SIZE_STEP * SIZE_STEP
     }
 }
 
 const ALIGNMENT: usize = 4096;
 /// Pooled lengths are rounded up to a multiple of this, so that similar ones share buffers.
-const GRAIN: usize = 32 << 10;
+const SIZE_STEP: usize = 32 << 10;
 /// Maximum size of the idle buffers in the pool. The oldest buffer is evicted first.
 const IDLE_BYTES: usize = 24 << 20;
 
@@ -74,7 +74,7 @@ impl Buffer {
 
     /// Returns a buffer of `len` bytes. Buffers of 32 KiB or more are pooled and page-aligned.
     pub fn new(len: usize) -> Self {
-        if len < GRAIN {
+        if len < SIZE_STEP {
             return Self {
                 memory: Memory::Heap(vec![0; len]),
                 start: 0,
@@ -86,7 +86,7 @@ impl Buffer {
 
     /// Returns a pooled, page-aligned buffer of `len` bytes, even if `len` is small.
     pub fn aligned(len: usize) -> Self {
-        let size = len.next_multiple_of(GRAIN);
+        let size = len.next_multiple_of(SIZE_STEP);
         let slot = (size == SLOT_BYTES).then(|| free_slots().pop()).flatten();
         let memory = (slot.map(Memory::Slot))
             .or_else(|| {
@@ -200,11 +200,11 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
-    use super::{ALIGNMENT, Buffer, GRAIN, IDLE_BYTES, Memory, Pool, SLOT_BYTES};
+    use super::{ALIGNMENT, Buffer, IDLE_BYTES, Memory, Pool, SIZE_STEP, SLOT_BYTES};
 
     #[test]
     fn memory_is_reused_only_after_its_last_slice_is_dropped() {
-        for len in [7 * GRAIN + 1, SLOT_BYTES - 5] {
+        for len in [7 * SIZE_STEP + 1, SLOT_BYTES - 5] {
             let slice = Buffer::new(len).freeze().slice(..1);
             let address = slice.as_ptr();
             assert!(address.addr().is_multiple_of(ALIGNMENT));
@@ -227,9 +227,9 @@ mod tests {
     #[test]
     fn a_full_pool_drops_its_oldest_buffer() {
         let mut pool = Pool::new();
-        pool.put(Memory::aligned(GRAIN));
+        pool.put(Memory::aligned(SIZE_STEP));
         pool.put(Memory::aligned(IDLE_BYTES));
-        assert!(pool.take(GRAIN).is_none() && pool.take(IDLE_BYTES).is_some());
+        assert!(pool.take(SIZE_STEP).is_none() && pool.take(IDLE_BYTES).is_some());
         assert_eq!(pool.bytes, 0);
     }
 }

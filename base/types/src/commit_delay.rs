@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Maximum delay. With 16 clients it saves a tenth of the CPU time.
 const MAX_DELAY: Duration = Duration::from_millis(1);
 /// Number of waiting writers that share a sync well enough without a delay.
-const ENOUGH_WAITING: usize = 8;
+const WRITERS_WITHOUT_DELAY: usize = 8;
 
 /// The delay before a group commit. While writers arrive concurrently, it is the duration of the
 /// previous group, at most 1 ms. A single writer is not delayed.
@@ -16,7 +16,7 @@ impl CommitDelay {
     /// Returns the delay before a group begins. `waiting` is the number of writers that are queued
     /// behind the group's first writer.
     pub const fn before(&self, waiting: usize) -> Duration {
-        match waiting < ENOUGH_WAITING {
+        match waiting < WRITERS_WITHOUT_DELAY {
             true => self.0,
             false => Duration::ZERO,
         }
@@ -33,7 +33,7 @@ impl CommitDelay {
 
 #[cfg(test)]
 mod tests {
-    use super::{CommitDelay, Duration, ENOUGH_WAITING, MAX_DELAY};
+    use super::{CommitDelay, Duration, MAX_DELAY, WRITERS_WITHOUT_DELAY};
 
     #[test]
     fn only_few_writers_that_come_concurrently_wait() {
@@ -45,7 +45,7 @@ mod tests {
         ] {
             delay.record(len, took);
             assert_eq!(delay.before(0), expected);
-            assert_eq!(delay.before(ENOUGH_WAITING), Duration::ZERO);
+            assert_eq!(delay.before(WRITERS_WITHOUT_DELAY), Duration::ZERO);
         }
     }
 }

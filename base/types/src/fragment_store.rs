@@ -363,5 +363,5 @@ pub trait FragmentStore: Send + Sync + 'static {
 
     /// Probes the drives that are considered offline. Call it before failing a request for lack of
     /// drives: their state may be outdated, or only this process may see them as offline.
-    async fn look_again(&self) {}
+    async fn probe_offline_drives(&self) {}
 }

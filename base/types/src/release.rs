@@ -1,7 +1,7 @@
 //! Release numbers, and which releases work together in a cluster.
 
 /// This binary's release.
-pub const OURS: &str = env!("CARGO_PKG_VERSION");
+pub const CURRENT_RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// The oldest release whose processes may run in a cluster together with this one. A cluster that
 /// runs an older release must be stopped to upgrade it.

@@ -47,7 +47,7 @@ impl DurabilityInputs {
     }
 
     /// Returns `q`, the fraction of time for which a fragment is missing or corrupt.
-    pub fn share_gone(&self) -> f64 {
+    pub fn unavailable_fraction(&self) -> f64 {
         let unnoticed = self.scrub_years / 2.0 + self.repair_years;
         self.failures_per_year * self.repair_years + self.rot_per_year * unnoticed
     }
@@ -63,7 +63,9 @@ impl DurabilityInputs {
     /// far below 1, and too high otherwise.
     pub fn losses_per_year(&self) -> f64 {
         let n = f64::from(self.k) + f64::from(self.m);
-        n * choose(n - 1.0, self.m) * self.rate() * self.share_gone().powi(i32::from(self.m))
+        n * binomial(n - 1.0, self.m)
+            * self.rate()
+            * self.unavailable_fraction().powi(i32::from(self.m))
     }
 
     /// Returns a blob's expected losses per year, by the Markov chain.
@@ -79,7 +81,7 @@ impl DurabilityInputs {
         if rate <= 0.0 {
             return 0.0;
         }
-        let mean_outage = self.share_gone() / rate;
+        let mean_outage = self.unavailable_fraction() / rate;
         let n = f64::from(self.k) + f64::from(self.m);
         let (mut step, mut until_loss) = (0.0, 0.0);
         for missing in 0..=self.m {
@@ -122,7 +124,7 @@ impl DurabilityInputs {
         let failure_rate = self.failures_per_year * rebuild_years + self.rot_per_year * unnoticed;
         let one = zone_count
             * zone_losses_per_year
-            * more_than(spare, n - in_zone, failure_rate.min(1.0));
+            * binomial_tail(spare, n - in_zone, failure_rate.min(1.0));
         let two = zone_count * (zone_count - 1.0) * zone_losses_per_year.powi(2) * rebuild_years;
         if 2 * in_zone > u32::from(self.m) {
             one + two
@@ -197,7 +199,7 @@ pub fn repair_writers(drives: &[&Drive], width: u8) -> usize {
 }
 
 /// Returns the binomial coefficient `C(n, r)` for small integers.
-fn choose(n: f64, r: u8) -> f64 {
+fn binomial(n: f64, r: u8) -> f64 {
     (0..r).fold(1.0, |product, at| {
         product * (n - f64::from(at)) / (f64::from(at) + 1.0)
     })
@@ -206,13 +208,13 @@ fn choose(n: f64, r: u8) -> f64 {
 /// Returns the probability that more than `spare` of `n` independent events occur, each with
 /// probability `p`. Sums the tail directly, smallest term first, because subtracting from 1 would
 /// lose the precision of a tiny result.
-fn more_than(spare: u32, n: u32, p: f64) -> f64 {
+fn binomial_tail(spare: u32, n: u32, p: f64) -> f64 {
     (spare + 1..=n)
         .rev()
         .map(|count| {
             let r = u8::try_from(count).expect("a blob has at most 48 fragments");
             let others = i32::try_from(n - count).expect("a blob has at most 48 fragments");
-            choose(f64::from(n), r) * p.powi(i32::from(r)) * (1.0 - p).powi(others)
+            binomial(f64::from(n), r) * p.powi(i32::from(r)) * (1.0 - p).powi(others)
         })
         .sum()
 }

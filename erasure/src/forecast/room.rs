@@ -12,7 +12,7 @@ use holdfast_types::{FailureDomain, Layout};
 
 /// The free space of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeRoom {
+pub struct NodeFreeSpace {
     /// The node's zone.
     pub zone: String,
     /// Free bytes of each drive that accepts writes.
@@ -26,11 +26,11 @@ pub struct NodeRoom {
 ///
 /// Cost: 64 passes over all drives.
 pub fn room<'a>(
-    nodes: impl IntoIterator<Item = &'a NodeRoom>,
+    nodes: impl IntoIterator<Item = &'a NodeFreeSpace>,
     layout: Layout,
     protect: FailureDomain,
 ) -> u64 {
-    let mut zones: BTreeMap<&str, Vec<&NodeRoom>> = BTreeMap::new();
+    let mut zones: BTreeMap<&str, Vec<&NodeFreeSpace>> = BTreeMap::new();
     for node in nodes {
         if !node.drives.is_empty() {
             zones.entry(&node.zone).or_default().push(node);
@@ -46,11 +46,11 @@ pub fn room<'a>(
     let max_in_zone = even_share.min(may_be_lost(FailureDomain::Zone));
     // Whether `width` fragments of `bytes` each would fit.
     let fits = |bytes: u64| {
-        let on_node = |node: &&NodeRoom| {
+        let on_node = |node: &&NodeFreeSpace| {
             let drives: u64 = node.drives.iter().map(|free| (*free).min(bytes)).sum();
             drives.min(node.free_bytes).min(max_on_node * bytes)
         };
-        let in_zone = |nodes: &Vec<&NodeRoom>| {
+        let in_zone = |nodes: &Vec<&NodeFreeSpace>| {
             let on_nodes: u64 = nodes.iter().map(on_node).sum();
             on_nodes.min(max_in_zone * bytes)
         };
@@ -75,8 +75,8 @@ mod tests {
     use super::*;
 
     /// Builds nodes from the free bytes of their drives. Each drive has its own file system.
-    fn nodes(all: &[(&str, &[u64])]) -> Vec<NodeRoom> {
-        let node = |(zone, drives): &(&str, &[u64])| NodeRoom {
+    fn nodes(all: &[(&str, &[u64])]) -> Vec<NodeFreeSpace> {
+        let node = |(zone, drives): &(&str, &[u64])| NodeFreeSpace {
             zone: (*zone).to_owned(),
             drives: drives.to_vec(),
             free_bytes: drives.iter().sum(),

@@ -68,7 +68,7 @@ pub enum Writes {
     /// Writes succeed with all fragments.
     Whole,
     /// Writes succeed, but some fragments stay pending until there are drives for them.
-    Owing,
+    NeedsRepair,
     /// Writes are refused.
     Blocked,
 }
@@ -111,7 +111,7 @@ impl<'a> WhatIf<'a> {
         }) {
             Err(_) => Writes::Blocked,
             Ok(plan) if plan.chosen.iter().all(Option::is_some) => Writes::Whole,
-            Ok(_) => Writes::Owing,
+            Ok(_) => Writes::NeedsRepair,
         }
     }
 
@@ -161,8 +161,8 @@ impl<'a> WhatIf<'a> {
             .filter(|drive| !drive.state.readable())
             .map(|drive| drive.id)
             .collect();
-        let new_blobs = self.worst(self.drives, &has_failed);
-        let mut healthy: Vec<Drive> = self.drives.iter().map(as_if_well).collect();
+        let new_blobs = self.worst_case_loss(self.drives, &has_failed);
+        let mut healthy: Vec<Drive> = self.drives.iter().map(as_if_healthy).collect();
         // A drive that has been missing since the process started reports a size of 0. Give it the
         // largest size, so that placement still puts old blobs on it.
         let largest = healthy
@@ -173,7 +173,8 @@ impl<'a> WhatIf<'a> {
         for drive in healthy.iter_mut().filter(|it| it.capacity_bytes == 0) {
             (drive.capacity_bytes, drive.free_bytes) = (largest, largest);
         }
-        let old_blobs = self.worst(&healthy, &|id| has_failed(id) || offline.contains(id));
+        let old_blobs =
+            self.worst_case_loss(&healthy, &|id| has_failed(id) || offline.contains(id));
         let (fragments, loses) = (new_blobs.0.max(old_blobs.0), new_blobs.1 || old_blobs.1);
         let left: Vec<Drive> = self
             .drives
@@ -196,7 +197,11 @@ impl<'a> WhatIf<'a> {
 
     /// Returns the worst-case number of unavailable fragments of a blob placed on `drives`, and
     /// whether the blob is then unreadable.
-    fn worst(&self, drives: &[Drive], has_failed: &dyn Fn(&DriveId) -> bool) -> (usize, bool) {
+    fn worst_case_loss(
+        &self,
+        drives: &[Drive],
+        has_failed: &dyn Fn(&DriveId) -> bool,
+    ) -> (usize, bool) {
         let mut prefers_failed = |drives: &[&Drive], among: &[usize]| {
             let doomed = among.iter().find(|at| has_failed(&drives[**at].id));
             *doomed.unwrap_or(&among[0])
@@ -215,19 +220,22 @@ impl<'a> WhatIf<'a> {
 
     /// Returns the zones, the nodes, and up to two of each group of equivalent drives.
     pub fn units(&self) -> Vec<Unit> {
-        let here: Vec<&Drive> = self
+        let pool_drives: Vec<&Drive> = self
             .drives
             .iter()
             .filter(|drive| self.pool.admits(drive))
             .collect();
         let mut units = Vec::new();
         for kind in [FailureDomain::Zone, FailureDomain::Node] {
-            let names: BTreeSet<_> = here.iter().map(|drive| domain_of(drive, kind)).collect();
+            let names: BTreeSet<_> = pool_drives
+                .iter()
+                .map(|drive| domain_of(drive, kind))
+                .collect();
             if names.len() < 2 {
                 continue;
             }
             for (zone, node) in names {
-                let inside = here
+                let inside = pool_drives
                     .iter()
                     .filter(|drive| domain_of(drive, kind) == (zone.clone(), node.clone()));
                 units.push(Unit {
@@ -241,16 +249,18 @@ impl<'a> WhatIf<'a> {
             }
         }
         // Nodes may give their drives the same paths.
-        let has_nodes = here.iter().any(|drive| drive.node != here[0].node);
-        let mut alike: Vec<(&Drive, usize)> = Vec::new();
-        for drive in here {
+        let has_nodes = pool_drives
+            .iter()
+            .any(|drive| drive.node != pool_drives[0].node);
+        let mut equivalent_drives: Vec<(&Drive, usize)> = Vec::new();
+        for drive in pool_drives {
             let same = |other: &Drive| {
                 (&other.zone, &other.node, other.state) == (&drive.zone, &drive.node, drive.state)
             };
-            match alike.iter_mut().find(|(other, _)| same(other)) {
+            match equivalent_drives.iter_mut().find(|(other, _)| same(other)) {
                 Some((_, count)) if *count >= REPRESENTATIVES => continue,
                 Some((_, count)) => *count += 1,
-                None => alike.push((drive, 1)),
+                None => equivalent_drives.push((drive, 1)),
             }
             units.push(Unit {
                 kind: FailureDomain::Drive,
@@ -277,7 +287,7 @@ impl<'a> WhatIf<'a> {
 }
 
 /// Returns a copy of the drive that is online and empty.
-pub fn as_if_well(drive: &Drive) -> Drive {
+pub fn as_if_healthy(drive: &Drive) -> Drive {
     Drive {
         state: DriveState::Online,
         free_bytes: drive.capacity_bytes,

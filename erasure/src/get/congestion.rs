@@ -39,7 +39,7 @@ struct State {
     waiting: BTreeMap<(u64, u64), Waiter>,
     arrivals: u64,
     /// The turn of the call that was admitted last.
-    turn: u64,
+    virtual_time: u64,
     observed_at: Instant,
 }
 
@@ -63,7 +63,8 @@ pub(crate) struct Permit {
 
 /// Returns whether reads from a drive with this round-trip time go through a route.
 pub(crate) fn is_far(store: &dyn FragmentStore, round_trip: Duration) -> bool {
-    round_trip >= FAR_ZONE || (round_trip >= FAR_REGION && store.region_count() > 1)
+    round_trip >= FAR_ZONE_ROUND_TRIP
+        || (round_trip >= FAR_REGION_ROUND_TRIP && store.region_count() > 1)
 }
 
 impl Routes {
@@ -93,7 +94,7 @@ impl Route {
             delivered_bytes: 0,
             waiting: BTreeMap::new(),
             arrivals: 0,
-            turn: 0,
+            virtual_time: 0,
             observed_at: Instant::now(),
         }))
     }
@@ -132,14 +133,14 @@ impl Route {
         }
     }
 
-    /// Queues a call behind the previous call of its flow, and advances the flow's `turn`.
-    fn enqueue(self: &Arc<Self>, turn: &mut u64, bytes: u64) -> oneshot::Receiver<Permit> {
+    /// Queues a call behind the previous call of its flow, and advances the flow's `virtual_time`.
+    fn enqueue(self: &Arc<Self>, virtual_time: &mut u64, bytes: u64) -> oneshot::Receiver<Permit> {
         let (admit, admitted) = oneshot::channel();
         let mut state = self.0.lock();
-        *turn = state.turn.max(*turn) + bytes;
+        *virtual_time = state.virtual_time.max(*virtual_time) + bytes;
         state.arrivals += 1;
         state.waiting_bytes += bytes;
-        let (key, waited) = ((*turn, state.arrivals), state.is_full());
+        let (key, waited) = ((*virtual_time, state.arrivals), state.is_full());
         let waiter = Waiter {
             bytes,
             waited,
@@ -162,12 +163,12 @@ impl Route {
     fn next_permit(self: &Arc<Self>) -> Option<(oneshot::Sender<Permit>, Permit)> {
         let mut state = self.0.lock();
         while !state.is_full() {
-            let ((turn, _), waiter) = state.waiting.pop_first()?;
+            let ((virtual_time, _), waiter) = state.waiting.pop_first()?;
             state.waiting_bytes -= waiter.bytes;
             if waiter.admit.is_closed() {
                 continue;
             }
-            state.turn = turn;
+            state.virtual_time = virtual_time;
             state.in_flight_bytes += waiter.bytes;
             let permit = Permit {
                 route: Arc::clone(self),
@@ -237,9 +238,9 @@ impl Drop for Permit {
 
 /// Round-trip time from which a drive is far in a store with several regions. A link between
 /// regions may have low bandwidth even if its latency is low.
-const FAR_REGION: Duration = Duration::from_millis(3);
+const FAR_REGION_ROUND_TRIP: Duration = Duration::from_millis(3);
 /// Round-trip time from which a drive is far even in a store with one region. Below it, the fixed
 /// read-ahead achieves 400 MB/s without congestion control, and the delay may come from busy CPUs
 /// and not from distance.
-const FAR_ZONE: Duration = Duration::from_millis(10);
+const FAR_ZONE_ROUND_TRIP: Duration = Duration::from_millis(10);
 const OBSERVE_EVERY: Duration = Duration::from_millis(100);

@@ -23,13 +23,13 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::read_ahead::{
-    INITIAL_FAR_BYTES, PendingRuns, ReadAhead, generous_far_bytes, memory_of_run,
+    INITIAL_FAR_BYTES, PendingRuns, ReadAhead, large_initial_far_bytes, memory_of_run,
 };
 use super::run_task::{RunMemory, RunTask};
 use super::speed::{MAX_LAG, Speed, SpeedClass};
 use crate::blobs::Shared;
 use crate::budget::{Budget, Share, Sharer};
-use crate::get::reading::Reading;
+use crate::get::reading::ReadState;
 
 /// Size of a piece, which is read at once without read-ahead: one default block, or several smaller
 /// blocks.
@@ -56,11 +56,11 @@ const SLOW_PIECES_BYTES_PER_CORE: u64 = 3 << 20;
 
 /// How long a run from far drives is kept for a slow client. Media players read in bursts, and
 /// reading the run again wastes link bandwidth.
-const FAR_RUNS_KEPT: Duration = Duration::from_secs(5);
+const FAR_RUN_MIN_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Limits within the read budget, shared by all downloads of a process.
 pub(crate) struct DownloadLimits {
-    trials: Budget,
+    trial_budget: Budget,
     runs_in_flight: Budget,
     /// Limits the pieces being read. Acquired before the read budget, never after it.
     pub(super) pieces_in_flight: Budget,
@@ -72,7 +72,7 @@ pub(crate) struct DownloadLimits {
     pub(super) slow_pieces_in_flight: Budget,
     /// Limits how many pieces of slow clients use the CPU at once. A read that waits for a seek
     /// gives up its turn.
-    pub(super) slow_turns: Budget,
+    pub(super) slow_cpu_slots: Budget,
     /// A separate limit for far drives, so that a slow link delays no local download.
     pub(super) far_pieces_in_flight: Budget,
 }
@@ -83,24 +83,24 @@ impl DownloadLimits {
         let cores = available_parallelism().map_or(2, |it| it.get().max(2)) as u64;
         let pieces_bytes = PIECES_IN_FLIGHT_BYTES.max(reads_bytes / 16);
         Self {
-            trials: Budget::new(TRIAL_BYTES),
+            trial_budget: Budget::new(TRIAL_BYTES),
             runs_in_flight: Budget::new(RUNS_IN_FLIGHT_BYTES.max(reads_bytes / 8)),
             pieces_in_flight: Budget::new(pieces_bytes.min(cores * PIECES_BYTES_PER_CORE)),
             new_pieces_in_flight: Budget::new(pieces_bytes),
             slow_pieces_in_flight: Budget::new(pieces_bytes),
-            slow_turns: Budget::new(pieces_bytes.min(cores * SLOW_PIECES_BYTES_PER_CORE)),
+            slow_cpu_slots: Budget::new(pieces_bytes.min(cores * SLOW_PIECES_BYTES_PER_CORE)),
             far_pieces_in_flight: Budget::new(reads_bytes / 4),
         }
     }
 }
 
-type Parked = Mutex<VecDeque<RunTask>>;
+type ParkedRuns = Mutex<VecDeque<RunTask>>;
 
 /// The read of one blob for a client.
 pub(super) struct Download {
     speed: Arc<Speed>,
     sharer: Sharer,
-    parked: Arc<Parked>,
+    parked: Arc<ParkedRuns>,
 }
 
 /// The memory of one run that is read ahead.
@@ -113,7 +113,7 @@ pub(super) struct Spare {
 /// Lets a run's task cancel the read-ahead of its download.
 pub(super) struct SlowClientWatch {
     speed: Arc<Speed>,
-    parked: Weak<Parked>,
+    parked: Weak<ParkedRuns>,
     /// Minimum time for which the run is kept.
     min_lifetime: Duration,
 }
@@ -148,28 +148,28 @@ impl Download {
 
     /// Returns how far to read ahead now. Returns `None` for a slow client, and for a client that
     /// did not prove fast during its trial period.
-    pub(super) fn read_ahead(&self, reading: &Reading, far_blocks: u64) -> Option<ReadAhead> {
+    pub(super) fn read_ahead(&self, reading: &ReadState, far_blocks: u64) -> Option<ReadAhead> {
         if far_blocks > 0 {
-            let least_bytes = match self.speed.class() {
+            let min_bytes = match self.speed.class() {
                 SpeedClass::Slow | SpeedClass::Recovering => 0,
                 SpeedClass::New
-                    if reading.shared.downloads.trials.used_bytes() <= TRIAL_BYTES / 3 =>
+                    if reading.shared.downloads.trial_budget.used_bytes() <= TRIAL_BYTES / 3 =>
                 {
-                    generous_far_bytes(reading)
+                    large_initial_far_bytes(reading)
                 }
                 SpeedClass::New | SpeedClass::Unknown | SpeedClass::Fast => INITIAL_FAR_BYTES,
             };
-            return ReadAhead::far(reading, far_blocks, least_bytes);
+            return ReadAhead::far(reading, far_blocks, min_bytes);
         }
         let (shared, location) = (&reading.shared, &reading.location);
         let layout = location.placement.layout;
-        let generous = ReadAhead::generous(layout);
-        let wanted_bytes = memory_of_run(location, generous.run_stripes);
-        let is_generous = match self.speed.class() {
+        let long_runs = ReadAhead::long_runs(layout);
+        let wanted_bytes = memory_of_run(location, long_runs.run_stripes);
+        let uses_long_runs = match self.speed.class() {
             SpeedClass::Slow | SpeedClass::Unknown => return None,
             SpeedClass::Recovering => false,
             SpeedClass::New => {
-                shared.downloads.trials.used_bytes() + wanted_bytes <= TRIAL_BYTES / 3
+                shared.downloads.trial_budget.used_bytes() + wanted_bytes <= TRIAL_BYTES / 3
                     && shared.reads.has_plenty_for(wanted_bytes)
             }
             SpeedClass::Fast
@@ -179,8 +179,8 @@ impl Download {
             }
             SpeedClass::Fast => shared.reads.has_plenty_for(wanted_bytes),
         };
-        Some(match is_generous {
-            true => generous,
+        Some(match uses_long_runs {
+            true => long_runs,
             false => ReadAhead::usual(layout),
         })
     }
@@ -199,11 +199,11 @@ impl Download {
                 Some(limits.runs_in_flight.take_free(bytes, self.sharer)?),
                 MAX_LAG / 2,
             ),
-            _ => (None, FAR_RUNS_KEPT),
+            _ => (None, FAR_RUN_MIN_LIFETIME),
         };
         let trial = match self.speed.class() {
             SpeedClass::New | SpeedClass::Unknown => {
-                Some(limits.trials.take_free(bytes, self.sharer)?)
+                Some(limits.trial_budget.take_free(bytes, self.sharer)?)
             }
             SpeedClass::Slow | SpeedClass::Recovering | SpeedClass::Fast => None,
         };
@@ -266,6 +266,6 @@ impl SlowClientWatch {
     }
 }
 
-fn take(parked: &Parked) -> VecDeque<RunTask> {
+fn take(parked: &ParkedRuns) -> VecDeque<RunTask> {
     std::mem::take(&mut *parked.lock())
 }

@@ -14,7 +14,7 @@ impl Blobs {
     }
 
     /// Returns the number of currently readable drives in all regions.
-    pub fn drives_in_reach(&self) -> usize {
+    pub fn reachable_drive_count(&self) -> usize {
         let drives = self.shared.store.known_drives();
         drives.iter().filter(|it| it.state.readable()).count()
     }
@@ -33,7 +33,7 @@ impl Blobs {
     pub fn sort_nearest_first(&self, locations: &mut [BlobLocation]) {
         locations.sort_by_cached_key(|location| {
             (
-                !self.is_in_reach(location),
+                !self.is_reachable(location),
                 self.is_failing(location),
                 self.round_trip(&location.placement.region),
             )

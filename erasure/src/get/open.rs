@@ -16,20 +16,20 @@ use tokio::time::Instant;
 
 use super::client::Client;
 use super::download::{Download, Spare};
-use super::prefetch::Windows;
+use super::prefetch::PrefetchWindows;
 use super::read_ahead::{
-    INITIAL_OWN_FAR_BYTES, PendingRuns, ReadAhead, far_blocks, memory_of_range, stripes_with,
+    INITIAL_INTERNAL_FAR_BYTES, PendingRuns, ReadAhead, far_blocks, memory_of_range, stripes_with,
 };
 use super::run_task::{RunMemory, RunTask, read_in_place};
 use super::{GetError, acquire};
 use crate::blobs::Blobs;
 use crate::budget::{Busy, Share, Sharer};
-use crate::get::reading::Reading;
-use crate::get::run::Begun;
+use crate::get::reading::ReadState;
+use crate::get::run::ResponseBegun;
 use crate::location::BlobLocationExt as _;
 
 pub(super) struct OpenGet {
-    reading: Arc<Reading>,
+    reading: Arc<ReadState>,
     /// Number of blocks per stripe that come from far drives.
     far_blocks: u64,
     /// The offset at which the read began.
@@ -37,10 +37,10 @@ pub(super) struct OpenGet {
     /// The range that has not been returned yet.
     pub(super) rest: Range<u64>,
     /// Whether the response had begun before the first run. For later runs it always has.
-    begun: Begun,
+    begun: ResponseBegun,
     /// Consecutive runs, beginning at the start of `rest`.
     runs: VecDeque<RunTask>,
-    windows: Option<Windows>,
+    windows: Option<PrefetchWindows>,
     memory: Memory,
 }
 
@@ -58,15 +58,15 @@ impl OpenGet {
         blobs: &Blobs,
         location: BlobLocation,
         range: Range<u64>,
-        begun: Begun,
+        begun: ResponseBegun,
     ) -> Result<Self, GetError> {
         let client = blobs.client.as_deref();
         if let Some(open) = client.and_then(|it| it.take_announced(&location, &range)) {
             return Ok(open);
         }
-        let reading = checked_reading(blobs, location, &range)?;
+        let reading = checked_read_state(blobs, location, &range)?;
         let memory = match client {
-            Some(client) if only_block(&reading.location, &range).is_none() => {
+            Some(client) if single_block(&reading.location, &range).is_none() => {
                 download(blobs, client)
             }
             _ => reserve(blobs, &reading, &range, begun).await?,
@@ -81,25 +81,25 @@ impl OpenGet {
         location: BlobLocation,
         range: Range<u64>,
     ) -> Result<Self, GetError> {
-        let reading = checked_reading(blobs, location, &range)?;
+        let reading = checked_read_state(blobs, location, &range)?;
         Ok(Self::new(
             reading,
             Some(client),
             range,
-            Begun::Yes,
+            ResponseBegun::Yes,
             download(blobs, client),
         ))
     }
 
     fn new(
-        reading: Arc<Reading>,
+        reading: Arc<ReadState>,
         client: Option<&Client>,
         range: Range<u64>,
-        begun: Begun,
+        begun: ResponseBegun,
         memory: Memory,
     ) -> Self {
         Self {
-            windows: Windows::of(&reading, &range, client.map(|it| &it.prefetched_bytes)),
+            windows: PrefetchWindows::of(&reading, &range, client.map(|it| &it.prefetched_bytes)),
             far_blocks: far_blocks(&reading),
             reading,
             start: range.start,
@@ -119,7 +119,7 @@ impl OpenGet {
         let requested_at = Instant::now();
         let may_be_in_place =
             self.rest.start == self.start && matches!(self.memory, Memory::Reserved { .. });
-        let only = may_be_in_place.then(|| only_block(self.location(), &self.rest));
+        let only = may_be_in_place.then(|| single_block(self.location(), &self.rest));
         let block = match only.flatten() {
             Some(part) => {
                 read_in_place(Arc::clone(&self.reading), &part, &self.rest, self.begun).await?
@@ -197,7 +197,7 @@ impl OpenGet {
     fn start_run(&mut self, range: Range<u64>, memory: RunMemory) {
         let begun = match range.start == self.start {
             true => self.begun,
-            false => Begun::Yes,
+            false => ResponseBegun::Yes,
         };
         let windows = self.windows.as_mut();
         let loads = windows.map_or_else(Vec::new, |it| it.before_run(&range, self.rest.start));
@@ -213,7 +213,8 @@ impl OpenGet {
             Memory::Reserved {
                 read_ahead, sharer, ..
             } => {
-                let far = ReadAhead::far(&self.reading, self.far_blocks, INITIAL_OWN_FAR_BYTES);
+                let far =
+                    ReadAhead::far(&self.reading, self.far_blocks, INITIAL_INTERNAL_FAR_BYTES);
                 let extra = far.and_then(|far| {
                     let range = self.range_ahead(from, ahead, far)?;
                     let bytes = memory_of_range(location, &range);
@@ -253,8 +254,8 @@ impl OpenGet {
         // number of drive reads.
         let is_short = !self.reading.shared.store.is_remote()
             && stripes.end - stripes.start <= read_ahead.run_stripes;
-        let is_awaited = from == self.start && ahead.runs == 0 && !self.reading.is_region_copy;
-        let count = match is_awaited && !is_short {
+        let is_first_run = from == self.start && ahead.runs == 0 && !self.reading.is_region_copy;
+        let count = match is_first_run && !is_short {
             true => 1,
             false => read_ahead.run_stripes,
         };
@@ -263,20 +264,20 @@ impl OpenGet {
     }
 }
 
-fn checked_reading(
+fn checked_read_state(
     blobs: &Blobs,
     location: BlobLocation,
     range: &Range<u64>,
-) -> Result<Arc<Reading>, GetError> {
+) -> Result<Arc<ReadState>, GetError> {
     location.check()?;
     if range.start > range.end || range.end > location.len {
         let (range, len) = (range.clone(), location.len);
         return Err(GetError::Range { range, len });
     }
     let spooling = blobs.spooling(&location);
-    let mut reading = Reading::new(Arc::clone(&blobs.shared), location, &[]);
+    let mut reading = ReadState::new(Arc::clone(&blobs.shared), location, &[]);
     reading.spooling = spooling;
-    reading.is_region_copy = blobs.copies_regions;
+    reading.is_region_copy = blobs.is_for_region_copies;
     if let (Some(client), Some(far)) = (&blobs.client, &mut reading.far) {
         client.continue_flow(&mut far.flow);
     }
@@ -290,18 +291,18 @@ fn download(blobs: &Blobs, client: &Client) -> Memory {
 /// Waits for the memory of a read. A read from far drives later takes spare memory in addition.
 async fn reserve(
     blobs: &Blobs,
-    reading: &Reading,
+    reading: &ReadState,
     range: &Range<u64>,
-    begun: Begun,
+    begun: ResponseBegun,
 ) -> Result<Memory, Busy> {
     let (layout, len) = (reading.location.placement.layout, reading.location.len);
     let stripes = stripes_with(range, layout);
-    let generous = ReadAhead::generous(layout);
-    let wanted_bytes = generous.memory_needed(layout, len, &stripes);
+    let long_runs = ReadAhead::long_runs(layout);
+    let wanted_bytes = long_runs.memory_needed(layout, len, &stripes);
     // Never reserve long runs for far drives, because they could saturate a slow link for seconds.
     let read_ahead = match reading.far.is_none() && blobs.shared.reads.has_plenty_for(wanted_bytes)
     {
-        true => generous,
+        true => long_runs,
         false => ReadAhead::usual(layout),
     };
     let needed = read_ahead.memory_needed(layout, len, &stripes);
@@ -313,7 +314,7 @@ async fn reserve(
 }
 
 /// Returns the block that contains the whole range, if there is one.
-fn only_block(location: &BlobLocation, range: &Range<u64>) -> Option<Block> {
+fn single_block(location: &BlobLocation, range: &Range<u64>) -> Option<Block> {
     let layout = location.placement.layout;
     let mut parts = layout.blocks(range.clone(), location.len);
     parts.next().filter(|_| parts.next().is_none())

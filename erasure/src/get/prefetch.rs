@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::read_ahead::stripes_with;
-use crate::get::reading::Reading;
+use crate::get::reading::ReadState;
 use crate::get::run::{READ_DEADLINE, sources};
 use crate::health::Access;
 use crate::location::BlobLocationExt as _;
@@ -35,12 +35,12 @@ use crate::put::quorum::FragmentSet;
 
 /// Length per fragment of a download's first windows. They are short, because many clients read
 /// only the start of a file.
-const FIRST_BYTES: u64 = 1 << 20;
+const FIRST_WINDOW_BYTES: u64 = 1 << 20;
 /// Each later window is as long as all earlier ones together, up to this limit. A hard disk then
 /// spends a quarter of its time seeking.
-const MAX_BYTES: u64 = 4 << 20;
+const MAX_WINDOW_BYTES: u64 = 4 << 20;
 /// The window length when memory is scarce.
-const MIN_BYTES: u64 = 256 << 10;
+const MIN_WINDOW_BYTES: u64 = 256 << 10;
 
 /// Minimum number of stripes between two reloads. It bounds the useless calls when every read is
 /// slow.
@@ -64,7 +64,7 @@ pub(crate) struct Prefetcher {
     reads: AtomicU64,
     drives: Mutex<HashMap<DriveId, Arc<DriveQueue>>>,
     /// Counts the windows whose drives all had a score of 0, for `SAMPLE_EVERY`.
-    omitted: AtomicU32,
+    skipped_windows: AtomicU32,
 }
 
 struct DriveQueue {
@@ -76,12 +76,12 @@ struct DriveQueue {
 }
 
 /// The windows of one get.
-pub(super) struct Windows {
-    reading: Arc<Reading>,
+pub(super) struct PrefetchWindows {
+    reading: Arc<ReadState>,
     /// The stripes that no window covers yet.
     rest: Range<u64>,
     /// The next window is requested when a run comes within this many stripes of `rest`.
-    lead: u64,
+    lead_stripes: u64,
     /// The first stripe from which a window may be loaded again.
     next_reload: u64,
     /// Total bytes per fragment of all earlier windows, shared by the gets of a download.
@@ -91,12 +91,12 @@ pub(super) struct Windows {
 
 struct Window {
     stripes: Range<u64>,
-    loaded: Loaded,
+    loaded: WindowLoaded,
     _task: AbortOnDropHandle<()>,
 }
 
 /// Resolves when a window is loaded or late.
-pub(super) type Loaded = Shared<oneshot::Receiver<()>>;
+pub(super) type WindowLoaded = Shared<oneshot::Receiver<()>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Urgency {
@@ -110,7 +110,7 @@ impl Prefetcher {
             limit_bytes,
             reads: AtomicU64::new(0),
             drives: Mutex::default(),
-            omitted: AtomicU32::new(0),
+            skipped_windows: AtomicU32::new(0),
         }
     }
 
@@ -125,11 +125,11 @@ impl Prefetcher {
     }
 }
 
-impl Windows {
+impl PrefetchWindows {
     /// Returns `None` for a range that needs only one or two calls per drive, and for far drives,
     /// whose runs are already long.
     pub(super) fn of(
-        reading: &Arc<Reading>,
+        reading: &Arc<ReadState>,
         range: &Range<u64>,
         earlier_bytes: Option<&Arc<AtomicU64>>,
     ) -> Option<Self> {
@@ -142,7 +142,7 @@ impl Windows {
         Some(Self {
             reading: Arc::clone(reading),
             rest: stripes_with(range, layout),
-            lead: 0,
+            lead_stripes: 0,
             next_reload: 0,
             earlier_bytes: earlier_bytes.cloned().unwrap_or_default(),
             requested: VecDeque::new(),
@@ -152,20 +152,21 @@ impl Windows {
     /// Requests the windows for a starting run, and the next window if it is near. Returns the
     /// loads that the run must wait for. `position` is the first byte that the reader has not
     /// consumed.
-    pub(super) fn before_run(&mut self, run: &Range<u64>, position: u64) -> Vec<Loaded> {
+    pub(super) fn before_run(&mut self, run: &Range<u64>, position: u64) -> Vec<WindowLoaded> {
         let layout = self.reading.location.placement.layout;
-        let (stripes, taken) = (
+        let (stripes, consumed_stripes) = (
             stripes_with(run, layout),
             position / layout.stripe_data_len(),
         );
-        self.requested.retain(|it| it.stripes.end > taken);
+        self.requested
+            .retain(|it| it.stripes.end > consumed_stripes);
         let has_missed = self.reading.has_missed_cache.swap(false, Ordering::Relaxed);
         if has_missed && (self.next_reload..self.rest.start).contains(&stripes.start) {
             self.next_reload = stripes.start + RELOAD_STRIPES;
             let reload = self.request(stripes.start..self.rest.start, Urgency::Awaited);
             self.requested.extend(reload);
         }
-        while !self.rest.is_empty() && self.rest.start < stripes.end + self.lead {
+        while !self.rest.is_empty() && self.rest.start < stripes.end + self.lead_stripes {
             let urgency = match self.rest.start < stripes.end {
                 true => Urgency::Awaited,
                 false => Urgency::Early,
@@ -189,13 +190,13 @@ impl Windows {
         let fragments = prefetcher.reads.load(Ordering::Relaxed) * u64::from(layout.k());
         let earlier_bytes = self.earlier_bytes.load(Ordering::Relaxed);
         let bytes = earlier_bytes
-            .clamp(FIRST_BYTES, MAX_BYTES)
+            .clamp(FIRST_WINDOW_BYTES, MAX_WINDOW_BYTES)
             .min(prefetcher.limit_bytes / fragments)
-            .max(MIN_BYTES);
+            .max(MIN_WINDOW_BYTES);
         let usual = bytes.div_ceil(block_len);
         // Add a short remainder to this window, because it is not worth a seek of its own. The
         // first window may be doubled, so that an 8 MiB part at 4+2 takes only one.
-        let longest = match self.lead {
+        let longest = match self.lead_stripes {
             0 => 2 * usual,
             _ => usual + usual / 2,
         };
@@ -203,7 +204,7 @@ impl Windows {
         let count = if left <= longest { left } else { usual };
         self.earlier_bytes
             .fetch_add(count * block_len, Ordering::Relaxed);
-        self.lead = count.div_ceil(2);
+        self.lead_stripes = count.div_ceil(2);
         let start = self.rest.start;
         self.rest.start += count;
         start..self.rest.start
@@ -218,8 +219,8 @@ impl Windows {
         let drives: Vec<_> = drives.collect();
         let has_score = |queue: &DriveQueue| queue.score.load(Ordering::Relaxed) > 0;
         let is_sample = || {
-            let omitted = prefetcher.omitted.fetch_add(1, Ordering::Relaxed);
-            omitted.is_multiple_of(SAMPLE_EVERY)
+            let skipped_windows = prefetcher.skipped_windows.fetch_add(1, Ordering::Relaxed);
+            skipped_windows.is_multiple_of(SAMPLE_EVERY)
         };
         if !drives.iter().any(|it| has_score(&it.2)) && !is_sample() {
             return None;
@@ -246,7 +247,7 @@ impl Windows {
     }
 }
 
-impl Drop for Windows {
+impl Drop for PrefetchWindows {
     fn drop(&mut self) {
         let reads = &self.reading.shared.prefetcher.reads;
         reads.fetch_sub(1, Ordering::Relaxed);
@@ -254,7 +255,7 @@ impl Drop for Windows {
 }
 
 /// Returns the `k` fragments that runs will read if no drive fails meanwhile.
-fn fragments_to_read(reading: &Reading) -> FragmentSet {
+fn fragments_to_read(reading: &ReadState) -> FragmentSet {
     let placement = &reading.location.placement;
     let k = usize::from(placement.layout.k());
     let is_healthy = |fragment: &usize| {
@@ -277,7 +278,7 @@ fn fragments_to_read(reading: &Reading) -> FragmentSet {
 }
 
 async fn load(
-    reading: &Reading,
+    reading: &ReadState,
     fragment: usize,
     drive: DriveId,
     queue: &DriveQueue,

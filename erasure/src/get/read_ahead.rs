@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use holdfast_types::{BlobLocation, Layout};
 
-use crate::get::reading::Reading;
+use crate::get::reading::ReadState;
 use crate::get::run::sources;
 
 /// Number of concurrent runs, including the one that is being sent.
@@ -31,10 +31,10 @@ pub(super) const INITIAL_FAR_BYTES: u64 = 4 << 20;
 /// Initial read-ahead from far drives on a fast link, while few downloads are starting. A large
 /// read-ahead opens its connections early, which matters because a new connection takes six round
 /// trips for its first call.
-const GENEROUS_FAR_BYTES: u64 = 16 << 20;
+const LARGE_INITIAL_FAR_BYTES: u64 = 16 << 20;
 /// Initial read-ahead of internal reads from far drives. It fetches a multipart upload's part of
 /// the usual size in one round of calls.
-pub(super) const INITIAL_OWN_FAR_BYTES: u64 = 8 << 20;
+pub(super) const INITIAL_INTERNAL_FAR_BYTES: u64 = 8 << 20;
 /// Maximum read-ahead, enough for 10 Gbit/s at a round trip of 200 ms.
 const MAX_FAR_BYTES: u64 = 256 << 20;
 /// Maximum read-ahead in route windows. While the reader waits for a call that lost a packet, later
@@ -82,7 +82,7 @@ impl ReadAhead {
         Self::of(RUNS_AHEAD, run_stripes(layout), layout)
     }
 
-    pub(super) fn generous(layout: Layout) -> Self {
+    pub(super) fn long_runs(layout: Layout) -> Self {
         Self::of(
             LONG_RUNS_AHEAD,
             stripes_of(LONG_RUN_DATA_BYTES, layout),
@@ -100,16 +100,16 @@ impl ReadAhead {
     }
 
     /// Returns the read-ahead for far drives: as much as the reader's speed needs, at least
-    /// `least_bytes`, and at most [`WINDOWS_AHEAD`] windows. Returns `None` if no blocks come from
+    /// `min_bytes`, and at most [`WINDOWS_AHEAD`] windows. Returns `None` if no blocks come from
     /// far drives, or the reader needs no read-ahead.
-    pub(super) fn far(reading: &Reading, far_blocks: u64, least_bytes: u64) -> Option<Self> {
+    pub(super) fn far(reading: &ReadState, far_blocks: u64, min_bytes: u64) -> Option<Self> {
         let (flow, layout) = (
             &reading.far.as_ref()?.flow,
             reading.location.placement.layout,
         );
         let k = u64::from(layout.k());
         let window_bytes = (flow.route.window_bytes() * k).checked_div(far_blocks)?;
-        let wanted_bytes = flow.demand_bytes().clamp(least_bytes, MAX_FAR_BYTES);
+        let wanted_bytes = flow.demand_bytes().clamp(min_bytes, MAX_FAR_BYTES);
         if wanted_bytes < MIN_FAR_BYTES {
             return None;
         }
@@ -154,14 +154,14 @@ impl ReadAhead {
 }
 
 /// Returns the far read-ahead of a new download while memory is plentiful.
-pub(super) fn generous_far_bytes(reading: &Reading) -> u64 {
+pub(super) fn large_initial_far_bytes(reading: &ReadState) -> u64 {
     let far = reading.far.as_ref();
     let window_bytes = far.map_or(0, |it| it.flow.route.window_bytes());
-    (4 * window_bytes).clamp(INITIAL_FAR_BYTES, GENEROUS_FAR_BYTES)
+    (4 * window_bytes).clamp(INITIAL_FAR_BYTES, LARGE_INITIAL_FAR_BYTES)
 }
 
 /// Returns the number of blocks per stripe that come from far drives.
-pub(super) fn far_blocks(reading: &Reading) -> u64 {
+pub(super) fn far_blocks(reading: &ReadState) -> u64 {
     let Some(far) = &reading.far else { return 0 };
     let placement = &reading.location.placement;
     let k = usize::from(placement.layout.k());

@@ -13,14 +13,14 @@ use holdfast_types::{BlobLocation, DriveId};
 
 use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
-use crate::get::Spooling;
+use crate::get::SpoolAccess;
 use crate::get::congestion::{Flow, is_far};
 use crate::health::{Access, HEDGE_MAX, HEDGE_MIN, HEDGE_REGION_COPY};
 use crate::location::fragment_index;
 use crate::put::quorum::FragmentSet;
 
 /// The state shared by all runs of one read.
-pub(crate) struct Reading {
+pub(crate) struct ReadState {
     pub(crate) shared: Arc<Shared>,
     pub(crate) location: BlobLocation,
     /// The fragments in the zone of this process.
@@ -29,9 +29,9 @@ pub(crate) struct Reading {
     /// See [`crate::Blobs::for_region_copies`].
     pub(crate) is_region_copy: bool,
     /// See [`crate::Blobs::through_spool`].
-    pub(crate) spooling: Option<Spooling>,
+    pub(crate) spooling: Option<SpoolAccess>,
     /// Whether the same blocks are unlikely to be read again soon.
-    pub(crate) is_once: bool,
+    pub(crate) is_read_once: bool,
     /// Set by a run that waited for a disk, and cleared when its prefetch window is requested
     /// again. See `get/prefetch.rs`.
     pub(crate) has_missed_cache: AtomicBool,
@@ -121,7 +121,7 @@ pub(crate) struct WantedBlock {
     pub(crate) stripe: u64,
 }
 
-impl Reading {
+impl ReadState {
     /// Creates the state of a new read. The fragments in `excluded` are being rebuilt and are not read.
     pub(crate) fn new(shared: Arc<Shared>, location: BlobLocation, excluded: &[usize]) -> Self {
         let mut findings = FragmentFindings::default();
@@ -146,7 +146,7 @@ impl Reading {
             is_region_copy: false,
             has_missed_cache: AtomicBool::new(false),
             spooling: None,
-            is_once: !excluded.is_empty(),
+            is_read_once: !excluded.is_empty(),
             near: near.map(|(index, _)| index).collect(),
             shared,
             location,
@@ -172,7 +172,7 @@ impl Reading {
             true => usual.max(HEDGE_REGION_COPY),
             // A one-time read, such as a rebuild, takes longer: it reads many stripes at once and
             // is not served from the page cache.
-            false if self.is_once => usual.max(HEDGE_MAX),
+            false if self.is_read_once => usual.max(HEDGE_MAX),
             false => usual,
         }
     }

@@ -30,12 +30,12 @@ use holdfast_types::{DriveId, ReadBlocks, StoreError};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::failure::Damage;
-use crate::get::reading::{Reading, Unavailable, WantedBlock};
+use crate::get::reading::{ReadState, Unavailable, WantedBlock};
 use crate::health::Access;
 use crate::location::BlobLocationExt as _;
 use crate::put::quorum::FragmentSet;
 
-pub(crate) use retry::Begun;
+pub(crate) use retry::ResponseBegun;
 pub(crate) use sources::sources;
 
 /// A drive that has not responded within this time has failed, even if there is no alternative.
@@ -49,12 +49,12 @@ enum BlockState {
     /// Requested, but overdue, so other blocks are requested as well.
     Late,
     Received(Bytes),
-    Failed(Cause),
+    Failed(FailureCause),
 }
 
 /// The reason why a block could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum FailureCause {
     /// The block is missing or corrupt on its drive.
     Lost,
     /// The drive could not be read, but may be back soon.
@@ -92,12 +92,12 @@ enum Event {
 
 /// The state of one run.
 pub(crate) struct Run {
-    reading: Arc<Reading>,
+    reading: Arc<ReadState>,
     first: u64,
     /// Indexed by stripe within the run, then by fragment.
     blocks_by_stripe: Vec<Vec<BlockState>>,
     wanted: VecDeque<WantedBlock>,
-    begun: Begun,
+    begun: ResponseBegun,
     calls: Vec<Option<Call>>,
     responses: FuturesUnordered<BoxFuture<'static, Event>>,
 }
@@ -105,16 +105,16 @@ pub(crate) struct Run {
 impl Run {
     /// Begins to read the `wanted` blocks of `stripes`.
     pub(crate) fn start(
-        reading: Arc<Reading>,
+        reading: Arc<ReadState>,
         stripes: Range<u64>,
         wanted: impl IntoIterator<Item = WantedBlock>,
-        begun: Begun,
+        begun: ResponseBegun,
     ) -> Self {
         let width = usize::from(reading.location.placement.layout.width());
         let unknown: Vec<BlockState> = (0..width)
             .map(|index| match reading.drive(index) {
                 Some(_) => BlockState::NotRequested,
-                None => BlockState::Failed(Cause::Lost),
+                None => BlockState::Failed(FailureCause::Lost),
             })
             .collect();
         let mut run = Self {
@@ -139,7 +139,7 @@ impl Run {
             if let BlockState::Received(block) = &self.blocks_by_stripe[at][wanted.fragment] {
                 let block = block.clone();
                 self.wanted.pop_front();
-                self.begun = Begun::Yes;
+                self.begun = ResponseBegun::Yes;
                 return Some(Ok((wanted, block)));
             }
             match self.recover_blocks().await {
@@ -206,7 +206,7 @@ impl Run {
                 continue;
             }
             let Some(drive) = drive else {
-                self.blocks_by_stripe[row][fragment] = BlockState::Failed(Cause::Lost);
+                self.blocks_by_stripe[row][fragment] = BlockState::Failed(FailureCause::Lost);
                 continue;
             };
             self.blocks_by_stripe[row][fragment] = BlockState::Requested;
@@ -241,7 +241,7 @@ impl Run {
                 let lens = (first..first + count).map(|it| u64::from(header.block_len(it)));
                 far.flow.admit(Arc::clone(&store), drive, lens.sum())
             });
-        let (call, is_once) = (self.calls.len(), reading.is_once);
+        let (call, is_read_once) = (self.calls.len(), reading.is_read_once);
         self.calls.push(Some(Call {
             fragment,
             drive,
@@ -249,7 +249,7 @@ impl Run {
             late_at: admit.is_none().then(|| started + hedge_after),
         }));
         let read = async move {
-            let read = match is_once {
+            let read = match is_read_once {
                 true => store.read_once(drive, &header, first, count),
                 false => store.read(drive, &header, first, count),
             };
@@ -364,7 +364,7 @@ impl Run {
                 Some(block) if block.len() == expected => BlockState::Received(block),
                 _ => {
                     corrupt += 1;
-                    BlockState::Failed(Cause::Lost)
+                    BlockState::Failed(FailureCause::Lost)
                 }
             }
         });
@@ -377,7 +377,7 @@ impl Run {
         }
     }
 
-    fn handle_error(&self, call: &Call, error: Option<StoreError>) -> Cause {
+    fn handle_error(&self, call: &Call, error: Option<StoreError>) -> FailureCause {
         let Call {
             fragment, drive, ..
         } = *call;
@@ -394,24 +394,24 @@ impl Run {
             Some(StoreError::NotFound { .. }) => {
                 reading.mark_missing(fragment);
                 reading.damaged(fragment, drive, Damage::Missing);
-                Cause::Lost
+                FailureCause::Lost
             }
             Some(StoreError::Corrupt { .. }) => {
                 reading.mark_missing(fragment);
                 reading.damaged(fragment, drive, Damage::Corrupt);
-                Cause::Lost
+                FailureCause::Lost
             }
             Some(StoreError::Unavailable { .. } | StoreError::Io { .. }) => {
                 reading.shared.health.failed(drive, Access::Read);
-                Cause::Offline
+                FailureCause::Offline
             }
             None => {
                 reading.shared.health.failed(drive, Access::Read);
-                Cause::TimedOut
+                FailureCause::TimedOut
             }
             Some(error @ (StoreError::Exists { .. } | StoreError::Contract(_))) => {
                 tracing::error!(%error, "a read was rejected as invalid");
-                Cause::Lost
+                FailureCause::Lost
             }
         }
     }

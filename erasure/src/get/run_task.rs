@@ -17,14 +17,14 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::download::{SlowClientWatch, Spare};
-use super::prefetch::Loaded;
+use super::prefetch::WindowLoaded;
 use super::read_ahead::{memory_of_range, stripes_with};
 use super::speed::SpeedClass;
 use super::spooled::SpooledRun;
 use super::{GetError, acquire};
 use crate::budget::{Share, Sharer};
-use crate::get::reading::{Reading, WantedBlock};
-use crate::get::run::{Begun, Run};
+use crate::get::reading::{ReadState, WantedBlock};
+use crate::get::run::{ResponseBegun, Run};
 
 /// A read of one stripe that takes longer has probably missed the page cache of a busy hard disk.
 const CACHED_READ_TIME: Duration = Duration::from_millis(20);
@@ -61,11 +61,11 @@ pub(super) struct RunTask {
 impl RunTask {
     /// Starts to read `range` once the drives have loaded `windows`.
     pub(super) fn start(
-        reading: Arc<Reading>,
+        reading: Arc<ReadState>,
         range: Range<u64>,
-        begun: Begun,
+        begun: ResponseBegun,
         memory: RunMemory,
-        windows: Vec<Loaded>,
+        windows: Vec<WindowLoaded>,
     ) -> Self {
         let (layout, len) = (reading.location.placement.layout, reading.location.len);
         let parts: Vec<_> = layout.blocks(range.clone(), len).collect();
@@ -94,7 +94,7 @@ impl RunTask {
                 let (turn, _shares) = await_memory(&reading, &range, begun, waiter).await?;
                 if let Some(spooled) = spooled {
                     let send = |part: &Block, block| {
-                        drop(sender.try_send(Ok(within(&block, part, &range))))
+                        drop(sender.try_send(Ok(slice_to_range(&block, part, &range))))
                     };
                     return Box::pin(spooled.read(&parts, begun, send)).await;
                 }
@@ -147,12 +147,12 @@ impl Drop for RunTask {
 }
 
 /// Waits for the memory of a piece. Returns two things. The first is a slow client's share of
-/// `slow_turns`, which limits CPU use and is released early if the read waits for a disk. The
+/// `slow_cpu_slots`, which limits CPU use and is released early if the read waits for a disk. The
 /// second is the shares that are held until the read ends.
 async fn await_memory(
-    reading: &Reading,
+    reading: &ReadState,
     range: &Range<u64>,
-    begun: Begun,
+    begun: ResponseBegun,
     waiter: Option<(Sharer, SpeedClass)>,
 ) -> Result<(Option<Share>, Option<[Share; 2]>), GetError> {
     let Some((sharer, speed_class)) = waiter else {
@@ -162,7 +162,7 @@ async fn await_memory(
     let limits = &shared.downloads;
     let (pieces, turns) = match (&reading.far, speed_class) {
         (Some(_), _) => (&limits.far_pieces_in_flight, None),
-        (None, SpeedClass::Slow) => (&limits.slow_pieces_in_flight, Some(&limits.slow_turns)),
+        (None, SpeedClass::Slow) => (&limits.slow_pieces_in_flight, Some(&limits.slow_cpu_slots)),
         (None, SpeedClass::New) => (&limits.new_pieces_in_flight, None),
         (None, _) => (&limits.pieces_in_flight, None),
     };
@@ -175,7 +175,12 @@ async fn await_memory(
     Ok((turn, Some([in_flight, memory])))
 }
 
-fn start_run(reading: &Arc<Reading>, range: &Range<u64>, parts: &[Block], begun: Begun) -> Run {
+fn start_run(
+    reading: &Arc<ReadState>,
+    range: &Range<u64>,
+    parts: &[Block],
+    begun: ResponseBegun,
+) -> Run {
     let stripes = stripes_with(range, reading.location.placement.layout);
     Run::start(
         Arc::clone(reading),
@@ -203,14 +208,14 @@ async fn send_blocks(
 /// Reads a range within one block without spawning a task, which would be pure overhead when there
 /// is no read-ahead.
 pub(super) async fn read_in_place(
-    reading: Arc<Reading>,
+    reading: Arc<ReadState>,
     part: &Block,
     range: &Range<u64>,
-    begun: Begun,
+    begun: ResponseBegun,
 ) -> Result<Bytes, GetError> {
     if let Some(spooled) = SpooledRun::of(&reading) {
         let mut only = Bytes::new();
-        let take = |part: &Block, block| only = within(&block, part, range);
+        let take = |part: &Block, block| only = slice_to_range(&block, part, range);
         Box::pin(spooled.read(std::slice::from_ref(part), begun, take)).await?;
         return Ok(only);
     }
@@ -232,10 +237,10 @@ async fn next_part(run: &mut Run, part: &Block, range: &Range<u64>) -> Result<By
         .next()
         .await
         .expect("one block for each that is wanted")?;
-    Ok(within(&block, part, range))
+    Ok(slice_to_range(&block, part, range))
 }
 
-fn within(block: &Bytes, part: &Block, range: &Range<u64>) -> Bytes {
+fn slice_to_range(block: &Bytes, part: &Block, range: &Range<u64>) -> Bytes {
     let from = range.start.saturating_sub(part.blob_start);
     let to = (range.end - part.blob_start).min(u64::from(part.data_len));
     block.slice(from as usize..to as usize)

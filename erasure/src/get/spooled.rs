@@ -24,8 +24,8 @@ use tokio::time::{Instant, timeout};
 use super::GetError;
 use super::run_task::wanted;
 use crate::blobs::Blobs;
-use crate::get::reading::{Reading, Unavailable};
-use crate::get::run::{Begun, Run};
+use crate::get::reading::{ReadState, Unavailable};
+use crate::get::run::{ResponseBegun, Run};
 
 /// Interval at which a run polls for its pending blocks while earlier runs of its reader are
 /// unfinished. Only the first run keeps a request open, so that a long read-ahead does not use one
@@ -46,7 +46,7 @@ pub(crate) struct SpoolReader {
 }
 
 /// The spool of one get.
-pub(crate) struct Spooling {
+pub(crate) struct SpoolAccess {
     spool: Arc<dyn Spool>,
     reader: Arc<SpoolReader>,
 }
@@ -82,35 +82,35 @@ impl Blobs {
 
     /// Returns the spool to use for a blob, if any. A blob whose region is offline is not served
     /// from the spool, because a response must not depend on what happens to be cached.
-    pub(super) fn spooling(&self, location: &BlobLocation) -> Option<Spooling> {
+    pub(super) fn spooling(&self, location: &BlobLocation) -> Option<SpoolAccess> {
         let spool = self.shared.store.spool_for(&location.placement.region)?;
         let reader = Arc::clone(self.spool_reader.as_ref()?);
-        self.is_in_reach(location)
-            .then_some(Spooling { spool, reader })
+        self.is_reachable(location)
+            .then_some(SpoolAccess { spool, reader })
     }
 }
 
 /// One run of a get that uses the spool.
 pub(super) struct SpooledRun {
-    reading: Arc<Reading>,
+    reading: Arc<ReadState>,
     spool: Arc<dyn Spool>,
     reader: Arc<SpoolReader>,
-    earlier: Option<watch::Receiver<bool>>,
+    previous_run: Option<watch::Receiver<bool>>,
     is_queued: watch::Sender<bool>,
 }
 
 /// Indices of blocks within the run.
-type Numbers = Vec<usize>;
+type BlockIndices = Vec<usize>;
 
 enum Event {
-    LookedUp(Numbers, Option<(Vec<Spooled>, Box<dyn Claim>)>),
+    LookedUp(BlockIndices, Option<(Vec<Spooled>, Box<dyn Claim>)>),
     Fetched(Box<Fetch>, Result<Bytes, Unavailable>),
 }
 
 /// Blocks that are being read from their drives.
 struct Fetch {
     run: Run,
-    numbers: Numbers,
+    numbers: BlockIndices,
     blocks: Vec<(Extent, Bytes)>,
     claim: Option<Box<dyn Claim>>,
 }
@@ -128,14 +128,14 @@ impl Fetch {
 
 impl SpooledRun {
     /// Queues a run behind the reader's earlier runs. Returns `None` if the get has no spool.
-    pub(super) fn of(reading: &Arc<Reading>) -> Option<Self> {
-        let Spooling { spool, reader } = reading.spooling.as_ref()?;
+    pub(super) fn of(reading: &Arc<ReadState>) -> Option<Self> {
+        let SpoolAccess { spool, reader } = reading.spooling.as_ref()?;
         let (is_queued, own) = watch::channel(false);
         Some(Self {
             reading: Arc::clone(reading),
             spool: Arc::clone(spool),
             reader: Arc::clone(reader),
-            earlier: reader.last_run.lock().replace(own),
+            previous_run: reader.last_run.lock().replace(own),
             is_queued,
         })
     }
@@ -144,7 +144,7 @@ impl SpooledRun {
     pub(super) async fn read(
         self,
         parts: &[Block],
-        begun: Begun,
+        begun: ResponseBegun,
         mut take: impl FnMut(&Block, Bytes) + Send,
     ) -> Result<(), GetError> {
         let all = Vec::from_iter(0..parts.len());
@@ -152,17 +152,17 @@ impl SpooledRun {
         let first = join_all(chunks.map(|it| self.look_up(parts, it.to_vec(), Wait::No))).await;
         // Wait until the reader's previous run has queued its read requests. Requests to another
         // region are sent in the order of queueing, so earlier bytes must be queued first.
-        if let Some(mut earlier) = self.earlier.clone() {
-            let _late_or_ended = timeout(POLL, earlier.wait_for(|is_queued| *is_queued))
+        if let Some(mut previous_run) = self.previous_run.clone() {
+            let _late_or_ended = timeout(POLL, previous_run.wait_for(|is_queued| *is_queued))
                 .await
                 .is_ok();
         }
-        let (mut blocks, mut taken, began) = (vec![None; parts.len()], 0, Instant::now());
+        let (mut blocks, mut delivered_count, began) = (vec![None; parts.len()], 0, Instant::now());
         let (mut first, mut events) = (
             first.into_iter(),
             FuturesUnordered::<BoxFuture<'_, Event>>::new(),
         );
-        while taken < parts.len() {
+        while delivered_count < parts.len() {
             let event = match first.next() {
                 Some(event) => event,
                 None => {
@@ -208,15 +208,15 @@ impl SpooledRun {
                     }
                 }
             }
-            while let Some(block) = blocks.get_mut(taken).and_then(Option::take) {
-                take(&parts[taken], block);
-                taken += 1;
+            while let Some(block) = blocks.get_mut(delivered_count).and_then(Option::take) {
+                take(&parts[delivered_count], block);
+                delivered_count += 1;
             }
         }
         Ok(())
     }
 
-    async fn look_up(&self, parts: &[Block], numbers: Numbers, wait: Wait) -> Event {
+    async fn look_up(&self, parts: &[Block], numbers: BlockIndices, wait: Wait) -> Event {
         let extents = Vec::from_iter(numbers.iter().map(|it| extent(&parts[*it])));
         let states = self
             .spool
@@ -225,13 +225,20 @@ impl SpooledRun {
         Event::LookedUp(numbers, states)
     }
 
-    async fn await_claimant(&self, parts: &[Block], numbers: Numbers, began: Instant) -> Event {
+    async fn await_claimant(
+        &self,
+        parts: &[Block],
+        numbers: BlockIndices,
+        began: Instant,
+    ) -> Event {
         if began.elapsed() >= WAIT_TIMEOUT {
             return Event::LookedUp(numbers, None);
         }
         let mut wait = Wait::ForFirst;
-        if let Some(mut earlier) = self.earlier.clone()
-            && timeout(POLL, earlier.wait_for(|_| false)).await.is_err()
+        if let Some(mut previous_run) = self.previous_run.clone()
+            && timeout(POLL, previous_run.wait_for(|_| false))
+                .await
+                .is_err()
         {
             wait = Wait::No;
         }
@@ -241,12 +248,16 @@ impl SpooledRun {
     fn fetch(
         &self,
         parts: &[Block],
-        numbers: Numbers,
-        begun: Begun,
+        numbers: BlockIndices,
+        begun: ResponseBegun,
         claim: Option<Box<dyn Claim>>,
     ) -> BoxFuture<'static, Event> {
         let stripes = parts[numbers[0]].stripe..parts[numbers[numbers.len() - 1]].stripe + 1;
-        let begun = if numbers[0] == 0 { begun } else { Begun::Yes };
+        let begun = if numbers[0] == 0 {
+            begun
+        } else {
+            ResponseBegun::Yes
+        };
         let run = Run::start(
             Arc::clone(&self.reading),
             stripes,

@@ -63,8 +63,8 @@ impl Group {
 
     /// Returns the position in `among` whose drive ranks first.
     pub(crate) fn choose(self, drives: &[&Drive], among: &[usize]) -> usize {
-        let entrants = among.iter().map(|&at| (at, RankInput::of(drives[at])));
-        self.first(entrants).map_or(among[0], |(at, _)| at)
+        let rank_inputs = among.iter().map(|&at| (at, RankInput::of(drives[at])));
+        self.first(rank_inputs).map_or(among[0], |(at, _)| at)
     }
 
     /// Returns the best ranked entrant and its score. Scores are exponentially distributed with the
@@ -72,16 +72,16 @@ impl Group {
     /// weight.
     pub(super) fn first(
         self,
-        entrants: impl Iterator<Item = (usize, RankInput)>,
+        rank_inputs: impl Iterator<Item = (usize, RankInput)>,
     ) -> Option<(usize, f64)> {
         let mut best: Option<(usize, f64)> = None;
-        for (at, entrant) in entrants {
-            let uniform = (mix(self.0 ^ entrant.hash) >> 11) as f64 / (1_u64 << 53) as f64;
+        for (at, rank_input) in rank_inputs {
+            let uniform = (mix(self.0 ^ rank_input.hash) >> 11) as f64 / (1_u64 << 53) as f64;
             // -ln(1 - x) is at least x, so most entrants are ruled out without a logarithm.
-            if best.is_some_and(|(_, least)| uniform * entrant.inverse_weight >= least) {
+            if best.is_some_and(|(_, least)| uniform * rank_input.inverse_weight >= least) {
                 continue;
             }
-            let score = -(1.0 - uniform).ln() * entrant.inverse_weight;
+            let score = -(1.0 - uniform).ln() * rank_input.inverse_weight;
             if best.is_none_or(|(_, least)| score < least) {
                 best = Some((at, score));
             }

@@ -26,7 +26,7 @@ use super::{
 };
 
 /// Number of unsuitable draws after which falling back to `place` is cheaper.
-const MAX_REFUSED: usize = 32;
+const MAX_REJECTED_DRAWS: usize = 32;
 
 /// A cache of the index of each pool that was written to since the drives last changed.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ struct Node {
     /// Positions of the node's writable drives in the drive list.
     drives: Vec<usize>,
     /// The ranking inputs of each of `drives`.
-    entrants: Vec<RankInput>,
+    rank_inputs: Vec<RankInput>,
 }
 
 impl DriveIndex {
@@ -85,12 +85,12 @@ impl DriveIndex {
                 nodes.push(Node {
                     zone,
                     drives: Vec::new(),
-                    entrants: Vec::new(),
+                    rank_inputs: Vec::new(),
                 });
                 weights.push(0_u64);
             }
             nodes[node].drives.push(at);
-            nodes[node].entrants.push(RankInput::of(drive));
+            nodes[node].rank_inputs.push(RankInput::of(drive));
             weights[node] += weight(drive);
         }
         Self {
@@ -147,7 +147,7 @@ impl DriveIndex {
                 .drives
                 .iter()
                 .copied()
-                .zip(node.entrants.iter().copied());
+                .zip(node.rank_inputs.iter().copied());
             group.first(all.filter(|(at, _)| !seen.contains(at)))
         };
         let mut firsts: Vec<_> = self.nodes.iter().map(|it| first_of(it, &[])).collect();
@@ -171,7 +171,7 @@ impl DriveIndex {
                 node_counts[node] += 1;
                 zone_counts[self.nodes[node].zone] += 1;
                 picked.push(drive.clone());
-            } else if seen.len() - picked.len() > MAX_REFUSED {
+            } else if seen.len() - picked.len() > MAX_REJECTED_DRAWS {
                 return None;
             }
         }
@@ -187,21 +187,22 @@ impl DriveIndex {
     ) -> Option<Plan> {
         let width = usize::from(request.layout.width());
         let needed_bytes = space_needed(request.layout.fragment_len(request.blob_len));
-        let mut left = DrawState::of(self);
+        let mut draw_state = DrawState::of(self);
         let mut picked: Vec<Drive> = Vec::with_capacity(width + MAX_SPARES);
         let mut refused = 0;
         while picked.len() < width + MAX_SPARES
-            && let Some((node, at)) = left.draw(width.saturating_sub(picked.len()).max(1), rng)
+            && let Some((node, at)) =
+                draw_state.draw(width.saturating_sub(picked.len()).max(1), rng)
         {
-            left.remove(node, at);
+            draw_state.remove(node, at);
             let drive = &self.drives[at];
             if drive.free_bytes >= needed_bytes && !avoid(drive.id) {
-                left.node_counts[node] += 1;
-                left.zone_counts[self.nodes[node].zone] += 1;
+                draw_state.node_counts[node] += 1;
+                draw_state.zone_counts[self.nodes[node].zone] += 1;
                 picked.push(drive.clone());
             } else {
                 refused += 1;
-                if refused > MAX_REFUSED {
+                if refused > MAX_REJECTED_DRAWS {
                     return None;
                 }
             }

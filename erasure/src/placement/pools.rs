@@ -8,7 +8,7 @@ use holdfast_types::{Drive, DriveClass, DriveId, Placement};
 #[derive(Debug)]
 pub(crate) struct Pools<T> {
     classes: HashMap<DriveId, DriveClass>,
-    each: BTreeMap<DriveClass, T>,
+    values_by_class: BTreeMap<DriveClass, T>,
 }
 
 impl<T> Pools<T> {
@@ -19,36 +19,40 @@ impl<T> Pools<T> {
             let members = by_class.entry(drive.class.clone()).or_default();
             members.push(drive.clone());
         }
-        let each = by_class.into_iter();
+        let values_by_class = by_class.into_iter();
         Self {
             classes: drives.iter().map(|it| (it.id, it.class.clone())).collect(),
-            each: each.map(|(class, drives)| (class, make(&drives))).collect(),
+            values_by_class: values_by_class
+                .map(|(class, drives)| (class, make(&drives)))
+                .collect(),
         }
     }
 
     pub(crate) fn map<U>(self, change: impl Fn(T) -> U) -> Pools<U> {
-        let each = self.each.into_iter();
+        let values_by_class = self.values_by_class.into_iter();
         Pools {
             classes: self.classes,
-            each: each.map(|(class, value)| (class, change(value))).collect(),
+            values_by_class: values_by_class
+                .map(|(class, value)| (class, change(value)))
+                .collect(),
         }
     }
 
     pub(crate) fn of(&self, placement: &Placement) -> Option<&T> {
-        self.each.get(&self.class_of(placement))
+        self.values_by_class.get(&self.class_of(placement))
     }
 
     pub(crate) fn of_mut(&mut self, placement: &Placement) -> Option<&mut T> {
         let class = self.class_of(placement);
-        self.each.get_mut(&class)
+        self.values_by_class.get_mut(&class)
     }
 
     pub(crate) fn of_drive_mut(&mut self, drive: DriveId) -> Option<&mut T> {
-        self.each.get_mut(self.classes.get(&drive)?)
+        self.values_by_class.get_mut(self.classes.get(&drive)?)
     }
 
     pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = &T> {
-        self.each.values()
+        self.values_by_class.values()
     }
 
     fn class_of(&self, placement: &Placement) -> DriveClass {

@@ -23,7 +23,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 
-use crate::forecast::what_if::as_if_well;
+use crate::forecast::what_if::as_if_healthy;
 use crate::placement::pools::Pools;
 use crate::placement::{Group, prefer_undamaged, space_needed, weighted};
 use crate::put::quorum::domain_of;
@@ -79,12 +79,12 @@ impl Spread {
 
     /// Like [`Spread::over`], but assumes that every drive that is not draining is healthy and has
     /// free space. This reveals the moves that are waiting for drives to become available.
-    pub fn if_all_were_well(drives: &[Drive]) -> Option<Self> {
+    pub fn assuming_healthy(drives: &[Drive]) -> Option<Self> {
         let drives: Vec<Drive> = drives
             .iter()
             .map(|drive| match drive.state {
                 DriveState::Draining => drive.clone(),
-                _ => as_if_well(drive),
+                _ => as_if_healthy(drive),
             })
             .collect();
         Self::over(&drives)
@@ -130,7 +130,7 @@ impl Sites {
 
     fn moves(&self, location: &BlobLocation, readable: &HashSet<DriveId>) -> Vec<FragmentMove> {
         let mut distribution = BlobDistribution::of(self, location, readable);
-        if distribution.foreign.is_empty() && (self.nodes < 2 || distribution.is_even()) {
+        if distribution.wrong_class.is_empty() && (self.nodes < 2 || distribution.is_even()) {
             return Vec::new();
         }
         let layout = location.placement.layout;
@@ -141,7 +141,7 @@ impl Sites {
         let seed = distribution.group.map_or(seed, Group::seed);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut moves = Vec::new();
-        while let Some(next_move) = distribution.next_foreign_move(&mut rng) {
+        while let Some(next_move) = distribution.next_wrong_class_move(&mut rng) {
             moves.push(next_move);
         }
         while let Some(next_move) = distribution.next_move(0, &mut rng) {
@@ -170,7 +170,7 @@ struct BlobDistribution<'a> {
     /// same moves.
     group: Option<Group>,
     /// Fragments on readable drives of another class.
-    foreign: Vec<(FragmentIndex, DriveId)>,
+    wrong_class: Vec<(FragmentIndex, DriveId)>,
     /// The fragments that may move, each with its current drive.
     fragments: Vec<(FragmentIndex, usize)>,
     /// The drives that could take a fragment.
@@ -190,7 +190,7 @@ impl<'a> BlobDistribution<'a> {
                 pool_sites.sites.len(),
                 placement.drives.iter().flatten().copied(),
             ),
-            foreign: Vec::new(),
+            wrong_class: Vec::new(),
             fragments: Vec::with_capacity(placement.drives.len()),
             free: Vec::new(),
             zone_counts: vec![0; pool_sites.zones],
@@ -204,12 +204,12 @@ impl<'a> BlobDistribution<'a> {
                     distribution.fragments.push((index, at));
                 }
                 None => match drive.filter(|drive| readable.contains(drive)) {
-                    Some(drive) => distribution.foreign.push((index, drive)),
+                    Some(drive) => distribution.wrong_class.push((index, drive)),
                     None => unplaced += 1,
                 },
             }
         }
-        if distribution.foreign.is_empty()
+        if distribution.wrong_class.is_empty()
             && (pool_sites.nodes < 2 || unplaced == 0 && distribution.is_even())
         {
             return distribution;
@@ -219,7 +219,7 @@ impl<'a> BlobDistribution<'a> {
             .fragments
             .sort_unstable_by_key(|fragment| fragment.1);
         distribution
-            .foreign
+            .wrong_class
             .sort_unstable_by_key(|fragment| fragment.1);
         let pool = Pool {
             region: placement.region.clone(),
@@ -286,13 +286,13 @@ impl<'a> BlobDistribution<'a> {
 
     /// Chooses the next move off a drive of another class. The target is in the zone and node with
     /// the fewest fragments.
-    fn next_foreign_move(&mut self, rng: &mut StdRng) -> Option<FragmentMove> {
-        let (index, from) = self.foreign.pop()?;
+    fn next_wrong_class_move(&mut self, rng: &mut StdRng) -> Option<FragmentMove> {
+        let (index, from) = self.wrong_class.pop()?;
         let least = self.free.iter().map(|&to| self.load(to)).min()?;
-        let as_good: Vec<usize> = (0..self.free.len())
+        let best_targets: Vec<usize> = (0..self.free.len())
             .filter(|&at| self.load(self.free[at]) == least)
             .collect();
-        let to = self.take(&as_good, rng);
+        let to = self.take(&best_targets, rng);
         Some(FragmentMove { index, from, to })
     }
 
@@ -332,13 +332,13 @@ impl<'a> BlobDistribution<'a> {
             .filter(|candidate| rank(candidate) == first)
             .choose(rng)?;
         let (index, from) = self.fragments[which];
-        let as_good: Vec<usize> = (0..self.free.len())
+        let best_targets: Vec<usize> = (0..self.free.len())
             .filter(|&at| {
                 let to = self.free[at];
                 self.load(to) == best && self.is_better(from, to, node_limit)
             })
             .collect();
-        let to = self.take(&as_good, rng);
+        let to = self.take(&best_targets, rng);
         self.fragments.swap_remove(which);
         let site = &self.sites_of_class.sites[from];
         self.zone_counts[site.zone] -= 1;

@@ -56,8 +56,8 @@ impl Plan {
     /// Returns the positions in `free` of the best substitutes for `old`, which was removed from
     /// the plan.
     fn best_substitutes(&self, old: &Drive, free: &[&Drive]) -> Vec<usize> {
-        let (in_zone, on_node) = self.neighbours(old);
-        let loads: Vec<_> = free.iter().map(|it| self.neighbours(it)).collect();
+        let (in_zone, on_node) = self.domain_load(old);
+        let loads: Vec<_> = free.iter().map(|it| self.domain_load(it)).collect();
         let allowed = loads.iter().filter(|it| it.0 <= in_zone && it.1 <= on_node);
         let least = allowed.min();
         (0..free.len())
@@ -66,7 +66,7 @@ impl Plan {
     }
 
     /// Returns the numbers of planned fragments in the drive's zone and on its node.
-    fn neighbours(&self, drive: &Drive) -> (usize, usize) {
+    fn domain_load(&self, drive: &Drive) -> (usize, usize) {
         let chosen = self.chosen.iter().flatten();
         let in_zone = chosen.filter(|it| it.zone == drive.zone);
         in_zone.fold((0, 0), |(zone, node), it| {

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 
 use super::index::DriveIndex;
 use super::*;
-use crate::forecast::room::{NodeRoom, room};
+use crate::forecast::room::{NodeFreeSpace, room};
 use crate::testing::{drive_in, pool};
 
 fn want<'a>(layout: &str, pool: &'a Pool, protect: FailureDomain) -> PlacementRequest<'a> {
@@ -152,7 +152,7 @@ fn percent_filled(shape: &[(&str, &str, u64)], layout: &str) -> u64 {
             reserve_bytes: RESERVE,
             ..drive_in(zone, node)
         });
-        let node = nodes.entry(node).or_insert_with(|| NodeRoom {
+        let node = nodes.entry(node).or_insert_with(|| NodeFreeSpace {
             zone: zone.to_owned(),
             drives: Vec::new(),
             free_bytes: 0,

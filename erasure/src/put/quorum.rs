@@ -124,7 +124,7 @@ impl WriteRule {
     }
 
     /// Returns whether the rule is met if exactly these fragments are durable.
-    pub(crate) fn met_by(&self, durable: FragmentSet) -> bool {
+    pub(crate) fn is_met_by(&self, durable: FragmentSet) -> bool {
         let survives = match self.protect {
             FailureDomain::Drive => true,
             FailureDomain::Node | FailureDomain::Zone => {
@@ -135,7 +135,7 @@ impl WriteRule {
     }
 
     /// Returns how many of the fragments in `set` are in the same domain as `drive`.
-    pub(crate) fn shared_with(&self, drive: &Drive, set: FragmentSet) -> usize {
+    pub(crate) fn count_in_domain_of(&self, drive: &Drive, set: FragmentSet) -> usize {
         let domain = domain_of(drive, self.protect);
         let inside = |index: &usize| self.domains[*index].as_ref() == Some(&domain);
         (0..self.domains.len())
@@ -176,8 +176,8 @@ mod tests {
     fn drives_need_only_the_quorum() {
         let zones = ["a"; 6];
         let rule = rule("4+2", FailureDomain::Drive, &zones);
-        assert!(!rule.met_by(first(4)));
-        assert!(rule.met_by(first(5)));
+        assert!(!rule.is_met_by(first(4)));
+        assert!(rule.is_met_by(first(5)));
     }
 
     #[test]
@@ -191,18 +191,18 @@ mod tests {
         assert_eq!(write_quorum("4+0".parse().unwrap(), Some(1)), 4);
         let drives: Vec<_> = (0..12).map(|_| Some(drive_in("a", "a"))).collect();
         let rule = WriteRule::new(layout, FailureDomain::Drive, Some(12), &drives);
-        assert!(!rule.met_by(first(11)));
-        assert!(rule.met_by(first(12)));
+        assert!(!rule.is_met_by(first(11)));
+        assert!(rule.is_met_by(first(12)));
     }
 
     #[test]
     fn four_and_two_over_three_zones_needs_all_six() {
         let rule = rule("4+2", FailureDomain::Zone, &["a", "b", "c", "a", "b", "c"]);
-        assert!(rule.met_by(first(6)));
+        assert!(rule.is_met_by(first(6)));
         for missing in 0..6 {
             let five = (0..6).filter(|&index| index != missing).collect();
             assert!(
-                !rule.met_by(five),
+                !rule.is_met_by(five),
                 "without {missing}, a lost zone leaves three"
             );
         }
@@ -210,16 +210,16 @@ mod tests {
 
     #[test]
     fn copies_in_one_zone_do_not_protect_it() {
-        assert!(!rule("copies:3", FailureDomain::Zone, &["a"; 3]).met_by(first(3)));
+        assert!(!rule("copies:3", FailureDomain::Zone, &["a"; 3]).is_met_by(first(3)));
         let two = rule("copies:3", FailureDomain::Zone, &["a", "a", "b"]);
-        assert!(!two.met_by(first(2)));
-        assert!(two.met_by([0, 2].into_iter().collect()));
+        assert!(!two.is_met_by(first(2)));
+        assert!(two.is_met_by([0, 2].into_iter().collect()));
     }
 
     #[test]
     fn without_parity_all_of_k_is_the_rule() {
         let rule = rule("4+0", FailureDomain::Drive, &["a"; 4]);
-        assert!(!rule.met_by(first(3)));
-        assert!(rule.met_by(first(4)));
+        assert!(!rule.is_met_by(first(3)));
+        assert!(rule.is_met_by(first(4)));
     }
 }

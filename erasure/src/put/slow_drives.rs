@@ -31,18 +31,18 @@ pub(crate) struct CommitTime {
 #[derive(Debug, Default)]
 struct State {
     /// Only drives with a score above 0.
-    drives: HashMap<DriveId, Record>,
+    drives: HashMap<DriveId, DriveScore>,
     /// The time of the last trial, or `None` if a trial is due.
     last_trial: Option<Instant>,
     writes_since_trial: u32,
 }
 
 #[derive(Debug)]
-struct Record {
+struct DriveScore {
     /// A late commit adds 1, up to [`SLOW_SCORE`]. A timely one subtracts 1.
     score: u32,
     /// The end of the last commit that was counted.
-    measured: Instant,
+    last_commit_end: Instant,
     /// When the score first reached [`SLOW_SCORE`].
     slow_since: Option<Instant>,
     /// The delay of the last late commit relative to the median. Set once the drive has been slow
@@ -79,7 +79,7 @@ impl SlowDrives {
     /// slow, or if this write is a trial.
     pub(crate) fn to_avoid(&self, mut planned: impl Iterator<Item = DriveId>) -> HashSet<DriveId> {
         let mut state = self.0.lock();
-        let is_slow = |drive| state.drives.get(&drive).is_some_and(Record::is_slow);
+        let is_slow = |drive| state.drives.get(&drive).is_some_and(DriveScore::is_slow);
         if !planned.any(is_slow) || state.take_trial() {
             return HashSet::new();
         }
@@ -100,9 +100,9 @@ impl SlowDrives {
 
 impl State {
     fn count_late(&mut self, commit: &CommitTime, delay: Duration) {
-        let new = || Record {
+        let new = || DriveScore {
             score: 0,
-            measured: commit.began,
+            last_commit_end: commit.began,
             slow_since: None,
             reported_delay: None,
         };
@@ -115,7 +115,7 @@ impl State {
         }
         record.score = (record.score + 1).min(SLOW_SCORE);
         if record.score == SLOW_SCORE {
-            let since = *record.slow_since.get_or_insert(record.measured);
+            let since = *record.slow_since.get_or_insert(record.last_commit_end);
             record.reported_delay = (commit.began >= since + REPORT_AFTER).then_some(delay);
         }
     }
@@ -154,13 +154,13 @@ impl State {
     }
 }
 
-impl Record {
+impl DriveScore {
     /// Returns whether the commit counts. Overlapping commits count once, because they may have
     /// waited for the same pause.
     fn advance_to(&mut self, commit: &CommitTime) -> bool {
-        let is_later = commit.began >= self.measured;
+        let is_later = commit.began >= self.last_commit_end;
         if is_later {
-            self.measured = commit.began + commit.took;
+            self.last_commit_end = commit.began + commit.took;
         }
         is_later
     }
@@ -170,7 +170,7 @@ impl Record {
     }
 
     fn is_expired(&self) -> bool {
-        self.measured.elapsed() > EXPIRY
+        self.last_commit_end.elapsed() > EXPIRY
     }
 }
 

@@ -23,7 +23,7 @@ use self::step::{DetachOnDrop, Step};
 
 /// The pauses between attempts to create the fragment on a drive that failed before, 3.75 s in
 /// total. A returning drive is reopened at its next check, about once a second.
-const RETURN_PAUSES_MS: [u64; 4] = [250, 500, 1000, 2000];
+const RETRY_PAUSES_MS: [u64; 4] = [250, 500, 1000, 2000];
 
 /// Whether the fragment's drive has failed before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -173,7 +173,7 @@ async fn create(
 ) -> Result<Box<dyn FragmentWriter>, StoreError> {
     let pauses_ms: &[u64] = match attempt {
         Attempt::First => &[],
-        Attempt::Last => &RETURN_PAUSES_MS,
+        Attempt::Last => &RETRY_PAUSES_MS,
     };
     let mut pauses_ms = pauses_ms.iter();
     let mut writer = loop {

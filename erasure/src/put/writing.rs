@@ -16,8 +16,8 @@ use holdfast_types::{Drive, DriveId, FragmentHeader, FragmentId, FragmentStore};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
-    Debt, PutSpec, QuorumLost, Receipt, STALL, STALL_SUSPECT, STRIPES_IN_MEMORY, SpareDrives,
-    Stray, WRITE_DEADLINE,
+    Debt, PutSpec, QuorumLost, Receipt, STALL_TIMEOUT, STRIPES_IN_MEMORY, SUSPECT_STALL_TIMEOUT,
+    SpareDrives, Stray, WRITE_DEADLINE,
 };
 use crate::blobs::Shared;
 use crate::health::Access;
@@ -39,7 +39,7 @@ mod replace;
 const REPLAY_STRIPES: usize = 2;
 
 /// A put waits for a slow drive while its total busy time is within this multiple of the median
-/// drive's, plus [`STALL`]. Abandoning the drive costs a repair, which reads `k` times as much as
+/// drive's, plus [`STALL_TIMEOUT`]. Abandoning the drive costs a repair, which reads `k` times as much as
 /// it writes.
 const SLOW_FACTOR: u32 = 4;
 
@@ -102,7 +102,7 @@ impl Fragment {
     }
 }
 
-pub(super) struct Writing<'a> {
+pub(super) struct BlobWrite<'a> {
     shared: &'a Arc<Shared>,
     store: Arc<dyn FragmentStore>,
     spec: PutSpec,
@@ -114,13 +114,13 @@ pub(super) struct Writing<'a> {
     replay: Option<Vec<Vec<Bytes>>>,
     strays: Vec<Stray>,
     /// Fragments whose drives are not retried, because they were retried already or timed out.
-    given_up: FragmentSet,
+    no_retry: FragmentSet,
     /// The last set of fragments found sufficient to rebuild the others, and the time of that
     /// check.
     rebuildable: Option<(FragmentSet, Instant)>,
 }
 
-impl<'a> Writing<'a> {
+impl<'a> BlobWrite<'a> {
     pub(super) fn start(
         shared: &'a Arc<Shared>,
         store: Arc<dyn FragmentStore>,
@@ -139,7 +139,7 @@ impl<'a> Writing<'a> {
             spares: plan.spares,
             replay: Some(Vec::with_capacity(REPLAY_STRIPES)),
             strays: Vec::new(),
-            given_up: FragmentSet::default(),
+            no_retry: FragmentSet::default(),
             rebuildable: None,
         };
         for (index, drive) in plan.chosen.iter().enumerate() {
@@ -175,7 +175,7 @@ impl<'a> Writing<'a> {
         // and writes it only at the commit, so a failure may not show until then.
         let fits_in_memory = self.spec.layout.stripes(self.spec.len) <= STRIPES_IN_MEMORY;
         self.replay = sent.filter(|stripes| fits_in_memory || stripes.len() <= REPLAY_STRIPES);
-        self.check_open()
+        self.check_quorum_possible()
     }
 
     /// Waits until the drives have written all blocks sent so far, and discards the replay buffer.
@@ -189,7 +189,7 @@ impl<'a> Writing<'a> {
                 .as_ref()
                 .is_none_or(|sent| self.replace_lost(sent).is_empty())
             {
-                return self.check_open();
+                return self.check_quorum_possible();
             }
         }
     }
@@ -198,10 +198,10 @@ impl<'a> Writing<'a> {
     pub(super) async fn commit(mut self) -> Result<Receipt, QuorumLost> {
         let deadline = Instant::now() + WRITE_DEADLINE;
         self.commit_open().await;
-        if !self.rule.met_by(self.durable()) {
+        if !self.rule.is_met_by(self.durable()) {
             self.rebuild_lost(deadline).await;
         }
-        if !self.rule.met_by(self.durable()) {
+        if !self.rule.is_met_by(self.durable()) {
             return Err(self.quorum_lost(self.durable()));
         }
         let receipt = self.receipt();
@@ -254,7 +254,7 @@ impl<'a> Writing<'a> {
     /// Sends a message to every open fragment. A fragment is marked lost if its writer has ended,
     /// or if it stalls while the put can succeed without it.
     async fn deliver(&mut self, message: impl Fn(usize) -> Message) {
-        let (mut taken, mut waiting) = (FragmentSet::default(), FragmentSet::default());
+        let (mut accepted, mut waiting) = (FragmentSet::default(), FragmentSet::default());
         let mut refused = Vec::new();
         let mut signals = FuturesUnordered::new();
         for (index, fragment) in self.fragments.iter_mut().enumerate() {
@@ -265,7 +265,7 @@ impl<'a> Writing<'a> {
                 waiting.insert(index);
                 signals.push(signal.map(move |signal| (index, signal.is_ok())));
             } else if write.send(message(index)) {
-                taken.insert(index);
+                accepted.insert(index);
             } else {
                 refused.push(index);
             }
@@ -278,7 +278,7 @@ impl<'a> Writing<'a> {
                     write.commit_in_background();
                 }
             }
-            if !has_quorum && self.rule.met_by(taken.union(self.durable())) {
+            if !has_quorum && self.rule.is_met_by(accepted.union(self.durable())) {
                 has_quorum = true;
                 deadline = Instant::now() + self.stall_timeout(waiting);
             }
@@ -290,7 +290,7 @@ impl<'a> Writing<'a> {
                 && has_space
                 && write.send(message(index))
             {
-                taken.insert(index);
+                accepted.insert(index);
             } else {
                 refused.push(index);
             }
@@ -299,7 +299,7 @@ impl<'a> Writing<'a> {
             self.record_failure(index).await;
         }
         for index in waiting.iter() {
-            self.give_up(index, "the write to the drive stalled");
+            self.abandon_fragment(index, "the write to the drive stalled");
         }
     }
 
@@ -312,15 +312,15 @@ impl<'a> Writing<'a> {
         let too_slow = |index: usize| {
             self.fragments[index]
                 .busy()
-                .is_some_and(|busy| busy > STALL + median * SLOW_FACTOR)
+                .is_some_and(|busy| busy > STALL_TIMEOUT + median * SLOW_FACTOR)
                 && !self.keeps_up_with_far_zone(index)
         };
         if fragments.iter().all(too_slow) {
             Duration::ZERO
         } else if self.all_suspect(fragments.iter()) {
-            STALL_SUSPECT
+            SUSPECT_STALL_TIMEOUT
         } else {
-            STALL
+            STALL_TIMEOUT
         }
     }
 
@@ -335,9 +335,9 @@ impl<'a> Writing<'a> {
         }
     }
 
-    fn give_up(&mut self, index: usize, reason: &str) {
+    fn abandon_fragment(&mut self, index: usize, reason: &str) {
         if let Fragment::Open(write, drive) = self.take(index) {
-            self.given_up.insert(index);
+            self.no_retry.insert(index);
             self.mark_lost(index, drive, reason.to_owned(), write.is_committing());
         }
     }
@@ -387,7 +387,7 @@ impl<'a> Writing<'a> {
                     commits.push(async move { (index, drive, began, write.outcome().await) });
                 }
             }
-            if !has_quorum && self.rule.met_by(self.durable()) {
+            if !has_quorum && self.rule.is_met_by(self.durable()) {
                 has_quorum = true;
                 timer
                     .as_mut()
@@ -419,11 +419,11 @@ impl<'a> Writing<'a> {
             }
         }
         self.record_commits(times);
-        self.leave_stragglers();
+        self.mark_pending_commits_lost();
     }
 
     /// Turns unfinished commits into debts. They continue in the background.
-    fn leave_stragglers(&mut self) {
+    fn mark_pending_commits_lost(&mut self) {
         for index in 0..self.fragments.len() {
             if let Fragment::Committing(drive) = self.fragments[index] {
                 self.mark_lost(index, drive, "its commit timed out".to_owned(), true);
@@ -436,7 +436,7 @@ impl<'a> Writing<'a> {
         let rest = (0..self.fragments.len())
             .filter(|&index| matches!(self.fragments[index], Fragment::Committing(_)));
         if self.all_suspect(rest) {
-            return STALL_SUSPECT;
+            return SUSPECT_STALL_TIMEOUT;
         }
         (took * GRACE_FACTOR).clamp(GRACE_MIN, GRACE_MAX)
     }
@@ -466,12 +466,12 @@ impl<'a> Writing<'a> {
     }
 
     /// Fails early if the write rule can no longer be met.
-    fn check_open(&mut self) -> Result<(), QuorumLost> {
-        let kept = self.not_lost();
-        if self.rule.met_by(kept) || self.can_rebuild_from(kept) {
+    fn check_quorum_possible(&mut self) -> Result<(), QuorumLost> {
+        let surviving = self.not_lost();
+        if self.rule.is_met_by(surviving) || self.can_rebuild_from(surviving) {
             Ok(())
         } else {
-            Err(self.quorum_lost(kept))
+            Err(self.quorum_lost(surviving))
         }
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct Runs<'a> {
     blobs: &'a Blobs,
     location: &'a BlobLocation,
     reads: Reads,
-    left: Range<u64>,
+    remaining_stripes: Range<u64>,
     _short: Share,
     /// The spare memory borrowed for the current run.
     spare: Option<Share>,
@@ -65,14 +65,14 @@ impl<'a> Runs<'a> {
             blobs,
             location,
             reads,
-            left: 0..layout.stripes(location.len),
+            remaining_stripes: 0..layout.stripes(location.len),
             _short: blobs.shared.reads.acquire(memory, blobs.sharer).await?,
             spare: None,
         })
     }
 
     pub(crate) fn is_at_end(&self) -> bool {
-        self.left.is_empty()
+        self.remaining_stripes.is_empty()
     }
 
     /// Returns the stripes of the next run, with the usual length of a client's run.
@@ -90,7 +90,8 @@ impl<'a> Runs<'a> {
             Reads::AnyFragments if shared.store.is_remote() => REMOTE_RUN_DATA_BYTES,
             Reads::AnyFragments => LOCAL_RUN_DATA_BYTES,
         };
-        let mut stripes = stripes_of(data_bytes, layout).min(self.left.end - self.left.start);
+        let mut stripes = stripes_of(data_bytes, layout)
+            .min(self.remaining_stripes.end - self.remaining_stripes.start);
         while stripes > run_stripes(layout) {
             let memory = self.reads.memory_bytes(self.location, stripes);
             self.spare = shared.reads.take_spare(memory, self.blobs.sharer);
@@ -103,8 +104,12 @@ impl<'a> Runs<'a> {
     }
 
     fn take(&mut self, stripes: u64) -> Option<Range<u64>> {
-        let run = self.left.start..self.left.end.min(self.left.start + stripes);
-        self.left.start = run.end;
+        let run = self.remaining_stripes.start
+            ..self
+                .remaining_stripes
+                .end
+                .min(self.remaining_stripes.start + stripes);
+        self.remaining_stripes.start = run.end;
         (!run.is_empty()).then_some(run)
     }
 }

@@ -24,7 +24,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FragmentCheck {
     /// The fragment is complete, and every block matches its checksum.
-    Good,
+    Valid,
     /// The drive does not have the fragment.
     Missing,
     /// The fragment is damaged.
@@ -60,7 +60,7 @@ impl Blobs {
                 Err(check) => return check,
             }
         }
-        FragmentCheck::Good
+        FragmentCheck::Valid
     }
 
     /// Reads and verifies a run of a fragment's blocks. The error describes what is wrong with the
@@ -84,7 +84,7 @@ impl Blobs {
     /// Returns whether enough of a blob's drives are readable, according to their last known state.
     /// This is only a hint. A caller that needs the blob should read it, which contacts the drives
     /// again.
-    pub fn is_in_reach(&self, location: &BlobLocation) -> bool {
+    pub fn is_reachable(&self, location: &BlobLocation) -> bool {
         let drives = self.shared.store.known_drives();
         let placed = &location.placement.drives;
         let readable = drives
@@ -133,28 +133,40 @@ impl Blobs {
         let is_here = |drive: &&Drive| placement.drives.contains(&Some(drive.id));
         let is_allowed = |drive: &&Drive| !excluded.contains(&drive.id);
         // A fragment on a drive in `excluded` is leaving, so it does not count toward its zone.
-        let stay = drives.iter().filter(is_here).filter(is_allowed);
+        let staying_drives = drives.iter().filter(is_here).filter(is_allowed);
         let free = drives.iter().filter(|drive| {
             pool.can_write(drive, needed_bytes) && !is_here(drive) && is_allowed(drive)
         });
-        let (stay, free): (Vec<_>, Vec<_>) = (stay.collect(), free.collect());
+        let (staying_drives, free): (Vec<_>, Vec<_>) = (staying_drives.collect(), free.collect());
         let mut rng = self.shared.rng.lock();
         let mut choose = |drives: &[&Drive], among: &[usize]| match group {
             Some(group) => group.choose(drives, among),
             None => weighted(drives, among, &mut *rng),
         };
-        let mut picked = pick(&free, &stay, indices.len(), Order::ByZone, &mut choose);
+        let mut picked = pick(
+            &free,
+            &staying_drives,
+            indices.len(),
+            Order::ByZone,
+            &mut choose,
+        );
         // Balancing by zone may put more than `m` fragments on one node. Balance by node instead if
         // that avoids it.
         let crowds_a_node = |picked: &[&Drive]| {
             picked.iter().any(|new| {
-                let all = stay.iter().chain(picked);
+                let all = staying_drives.iter().chain(picked);
                 let beside = all.filter(|it| it.node == new.node && it.zone == new.zone);
                 beside.count() > usize::from(placement.layout.m())
             })
         };
         if crowds_a_node(&picked) && free.iter().any(|it| it.node != free[0].node) {
-            let by_node = pick(&free, &stay, indices.len(), Order::ByNode, &mut choose);
+            let by_node = pick(
+                &free,
+                &staying_drives,
+                indices.len(),
+                Order::ByNode,
+                &mut choose,
+            );
             if !crowds_a_node(&by_node) {
                 picked = by_node;
             }

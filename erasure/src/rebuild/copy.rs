@@ -4,7 +4,7 @@
 use holdfast_macros::boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
-use super::{RebuildError, Rebuilt, Target, check_targets};
+use super::{RebuildError, RebuildOutcome, Target, check_targets};
 use crate::blobs::Blobs;
 use crate::location::BlobLocationExt as _;
 use crate::rebuild::background::{Reads, Runs};
@@ -34,7 +34,7 @@ impl Blobs {
         index: FragmentIndex,
         from: DriveId,
         to: DriveId,
-    ) -> Result<Rebuilt, CopyError> {
+    ) -> Result<RebuildOutcome, CopyError> {
         location.check().map_err(RebuildError::from)?;
         check_targets(location, &[(index, to)])?;
         let at = usize::from(index.0);

@@ -6,7 +6,7 @@ use std::pin::pin;
 use holdfast_macros::boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
-use super::{RebuildError, Rebuilt, Target, check_targets};
+use super::{RebuildError, RebuildOutcome, Target, check_targets};
 use crate::blobs::Blobs;
 use crate::get::GetError;
 use crate::location::BlobLocationExt as _;
@@ -25,7 +25,7 @@ impl Blobs {
         location: &BlobLocation,
         targets: &[(FragmentIndex, DriveId)],
         from: BlobLocation,
-    ) -> Result<Vec<Rebuilt>, RebuildError> {
+    ) -> Result<Vec<RebuildOutcome>, RebuildError> {
         location.check()?;
         check_targets(location, targets)?;
         let (layout, len) = (location.placement.layout, location.len);

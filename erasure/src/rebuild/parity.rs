@@ -19,7 +19,7 @@ use crate::rebuild::check::FragmentCheck;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ParityCheck {
     /// All parity matches the data.
-    Fits,
+    Consistent,
     /// Some parity does not match the data.
     Wrong {
         /// The first stripe with a mismatch.
@@ -29,7 +29,7 @@ pub enum ParityCheck {
     },
     /// A fragment is missing, corrupt or unreachable. The parity can't be checked until it is
     /// repaired.
-    NotWhole(String),
+    Incomplete(String),
 }
 
 impl Blobs {
@@ -38,7 +38,7 @@ impl Blobs {
     #[boxed]
     pub async fn check_parity(&self, location: &BlobLocation) -> ParityCheck {
         if let Err(malformed) = location.check() {
-            return ParityCheck::NotWhole(malformed.to_string());
+            return ParityCheck::Incomplete(malformed.to_string());
         }
         let layout = location.placement.layout;
         let (stripes, at_once) = (layout.stripes(location.len), run_stripes(layout));
@@ -48,14 +48,14 @@ impl Blobs {
             / u64::from(layout.k());
         let _share = match self.shared.reads.acquire(needed, self.sharer).await {
             Ok(share) => share,
-            Err(busy) => return ParityCheck::NotWhole(busy.to_string()),
+            Err(busy) => return ParityCheck::Incomplete(busy.to_string()),
         };
         let mut first = 0;
         while first < stripes {
             let count = at_once.min(stripes - first);
             let fragments = match self.read_stripes(location, first, count).await {
                 Ok(fragments) => fragments,
-                Err(reason) => return ParityCheck::NotWhole(reason),
+                Err(reason) => return ParityCheck::Incomplete(reason),
             };
             for at in 0..count as usize {
                 let blocks: Vec<Bytes> = fragments.iter().map(|run| run[at].clone()).collect();
@@ -69,7 +69,7 @@ impl Blobs {
             }
             first += count;
         }
-        ParityCheck::Fits
+        ParityCheck::Consistent
     }
 
     /// Reads a run of blocks from every fragment.
@@ -85,7 +85,7 @@ impl Blobs {
                 let header = location.header(index);
                 match self.read_run(drive, &header, first..first + count).await {
                     Ok(blocks) => Ok(blocks),
-                    Err(FragmentCheck::Good | FragmentCheck::Missing) => {
+                    Err(FragmentCheck::Valid | FragmentCheck::Missing) => {
                         Err(format!("fragment {index} is not on drive {drive}"))
                     }
                     Err(FragmentCheck::Corrupt(reason) | FragmentCheck::Unreadable(reason)) => {

@@ -24,7 +24,7 @@ async fn a_fragment_is_good_only_if_every_block_is() {
         let (drive, id) = &fragments[at];
         lab.blobs.check_fragment(&location, id.index, *drive).await
     };
-    assert_eq!(check(0).await, FragmentCheck::Good);
+    assert_eq!(check(0).await, FragmentCheck::Valid);
     assert!(
         lab.store
             .corrupt_block(fragments[0].0, &fragments[0].1, 299)
@@ -52,7 +52,7 @@ async fn a_check_reads_long_runs_in_the_memory_of_one_fragment() {
     assert!(futures::poll!(&mut check).is_pending());
     // A short run of 32 blocks, and a long one of 128.
     assert_eq!(lab.blobs.memory_use().reads_bytes, (32 + 128) * 4096);
-    assert_eq!(check.await, FragmentCheck::Good);
+    assert_eq!(check.await, FragmentCheck::Valid);
     assert_eq!(began.elapsed(), 2 * read);
 }
 

@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use holdfast_types::{DriveId, FragmentStore as _};
 
 use super::{Lab, body_with, bytes, location, read, spec};
-use crate::get::reading::{Reading, WantedBlock};
-use crate::get::run::{Begun, Run};
+use crate::get::reading::{ReadState, WantedBlock};
+use crate::get::run::{ResponseBegun, Run};
 use crate::{GetError, PutError, Receipt};
 
 const STRIPE: usize = 4 * 4096;
@@ -94,7 +94,7 @@ async fn what_follows_other_bytes_waits_from_its_first_byte_on() {
     assert_matches!(first, GetError::Unavailable { need: 4, .. });
     returned.await.unwrap();
     let returned = return_later();
-    let later = read(lab.blobs.get_on(location(&receipt), 0..receipt.len)).await;
+    let later = read(lab.blobs.get_continued(location(&receipt), 0..receipt.len)).await;
     assert_eq!(later.unwrap(), data);
     returned.await.unwrap();
 }
@@ -143,12 +143,12 @@ async fn what_another_run_found_lost_is_not_waited_for() {
         assert!(lab.store.lose(drive, &id));
     }
     let shared = Arc::clone(&lab.blobs.shared);
-    let reading = Arc::new(Reading::new(shared, location(&receipt), &[]));
+    let reading = Arc::new(ReadState::new(shared, location(&receipt), &[]));
     let wanted = (0..4).map(|fragment| WantedBlock {
         fragment,
         stripe: 0,
     });
-    let mut run = Run::start(Arc::clone(&reading), 0..1, wanted, Begun::No);
+    let mut run = Run::start(Arc::clone(&reading), 0..1, wanted, ResponseBegun::No);
     // The parity is found missing after this run has begun, but before it requests parity.
     reading.mark_missing(4);
     reading.mark_missing(5);

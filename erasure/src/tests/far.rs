@@ -55,7 +55,9 @@ async fn blob(lab: &Lab, mib: usize) -> BlobLocation {
 fn download(blobs: &Blobs, part: &BlobLocation, parts: usize) -> BlobStream {
     let (blobs, part) = (blobs.for_download(), part.clone());
     (0..parts).for_each(|_| blobs.announce(part.clone(), 0..part.len));
-    Box::pin(stream::iter(0..parts).flat_map(move |_| blobs.get_on(part.clone(), 0..part.len)))
+    Box::pin(
+        stream::iter(0..parts).flat_map(move |_| blobs.get_continued(part.clone(), 0..part.len)),
+    )
 }
 
 fn drain(stream: BlobStream) {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{Lab, body, bytes, location, read, spec};
 use crate::get::run::READ_DEADLINE;
-use crate::health::{HEDGE_INITIAL, HEDGE_MAX, HEDGE_MIN, SUSPECT};
+use crate::health::{HEDGE_INITIAL, HEDGE_MAX, HEDGE_MIN, SUSPECT_BACKOFF};
 use crate::{Damage, FragmentReport, GetError, MalformedPlacement, Receipt};
 
 const STRIPE: usize = 4 * 4096;
@@ -177,7 +177,7 @@ async fn a_slow_drive_costs_the_hedge_and_is_then_spared() {
         assert_eq!(lab.reports.take(), [], "slow is not damaged");
 
         lab.store.heal();
-        tokio::time::advance(SUSPECT.first).await;
+        tokio::time::advance(SUSPECT_BACKOFF.first).await;
         lab.get(&receipt).await.unwrap();
         let asked: Vec<_> = lab
             .store

@@ -7,7 +7,7 @@ use holdfast_storage_node::{DriveConfig, DriveIdentity, LocalStore, StoreConfig,
 use holdfast_types::{ClusterId, DriveId, FragmentIndex, FragmentStore as _};
 
 use super::*;
-use crate::Rebuilt;
+use crate::RebuildOutcome;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -220,9 +220,9 @@ async fn a_rebuilt_part_is_read_in_one_piece_from_each_disk_and_read_back_in_one
         .blobs
         .rebuild(location.clone(), &[(index, *drive)])
         .await;
-    assert_eq!(rebuilt.unwrap(), [Rebuilt::Written]);
+    assert_eq!(rebuilt.unwrap(), [RebuildOutcome::Written]);
     let check = disks.blobs.check_fragment(&location, index, *drive).await;
-    assert_eq!(check, crate::FragmentCheck::Good);
+    assert_eq!(check, crate::FragmentCheck::Valid);
     // One read for the header, and one for the blocks, which bypasses the cache.
     assert_eq!(disks.data_transfers(&location).map(|it| it.reads), [2; 4]);
     assert_eq!(

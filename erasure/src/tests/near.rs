@@ -8,7 +8,7 @@ use holdfast_types::{DriveId, FragmentIndex, FragmentStore as _};
 
 use super::{Lab, bytes, location, read};
 use crate::testing::{drive_in, store_of};
-use crate::{Rebuilt, Receipt};
+use crate::{RebuildOutcome, Receipt};
 
 const STRIPE: usize = 4 * 4096;
 const LAYOUT: &str = "4+2/4096";
@@ -110,6 +110,6 @@ async fn a_repair_reads_what_is_near() {
     lab.store.take_reads();
     let target: [(FragmentIndex, DriveId); 1] = [(id.index, drive)];
     let done = lab.blobs.rebuild(location, &target).await;
-    assert_eq!(done.unwrap(), [Rebuilt::Written]);
+    assert_eq!(done.unwrap(), [RebuildOutcome::Written]);
     assert_eq!(blocks(&lab, &lab.store.take_reads()), (9 * 2, 9 * 2));
 }

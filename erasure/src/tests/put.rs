@@ -15,9 +15,9 @@ use holdfast_types::{
 use tokio::time::Instant;
 
 use super::{Lab, body, bytes, location, spec};
-use crate::put::{STALL, STALL_SUSPECT, WRITE_DEADLINE};
+use crate::put::{STALL_TIMEOUT, SUSPECT_STALL_TIMEOUT, WRITE_DEADLINE};
 use crate::testing::{drive_in, store_of};
-use crate::{Debt, PutError, PutSpec, Rebuilt};
+use crate::{Debt, PutError, PutSpec, RebuildOutcome};
 
 const STRIPE: usize = 4 * 4096;
 const LAYOUT: &str = "4+2/4096";
@@ -271,10 +271,10 @@ async fn a_stalled_drive_costs_one_put_a_moment_and_the_next_less() {
     let data = bytes(20 * STRIPE, 1);
     let start = Instant::now();
     assert_eq!(lab.put(LAYOUT, &data).await.debts.len(), 1);
-    assert_eq!(start.elapsed(), STALL);
+    assert_eq!(start.elapsed(), STALL_TIMEOUT);
     let start = Instant::now();
     assert_eq!(lab.put(LAYOUT, &data).await.debts.len(), 1);
-    assert_eq!(start.elapsed(), STALL_SUSPECT);
+    assert_eq!(start.elapsed(), SUSPECT_STALL_TIMEOUT);
     lab.store.heal();
     tokio::time::advance(Duration::from_secs(60)).await;
     assert_eq!(
@@ -288,13 +288,13 @@ async fn a_stalled_drive_costs_one_put_a_moment_and_the_next_less() {
 async fn the_others_commit_while_a_stalled_drive_is_waited_for() {
     let lab = Lab::new(6);
     for drive in drives(&lab) {
-        lab.store.fault(drive, Fault::SlowCommit(STALL / 2));
+        lab.store.fault(drive, Fault::SlowCommit(STALL_TIMEOUT / 2));
     }
     // The last block is queued behind this one, so the queue has no space for the commit.
     lab.store.fault(drives(&lab)[3], Fault::HangWrite(4));
     let start = Instant::now();
     assert_eq!(lab.put(LAYOUT, &bytes(6 * STRIPE, 1)).await.debts.len(), 1);
-    assert_eq!(start.elapsed(), STALL);
+    assert_eq!(start.elapsed(), STALL_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
@@ -358,7 +358,7 @@ async fn a_stragglers_fragment_is_a_debt_that_a_repair_finds_done() {
         .rebuild(location(&receipt), &[(index, slow)])
         .await
         .unwrap();
-    assert_eq!(outcome, [Rebuilt::AlreadyThere]);
+    assert_eq!(outcome, [RebuildOutcome::AlreadyExists]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use holdfast_types::{
 };
 
 use super::{Lab, bytes, location};
-use crate::{RebuildError, Rebuilt};
+use crate::{RebuildError, RebuildOutcome};
 
 const STRIPE: usize = 4 * 4096;
 const LAYOUT: &str = "4+2/4096";
@@ -50,7 +50,7 @@ async fn any_two_fragments_are_rebuilt_bit_for_bit() {
                     .map(|(&at, &free)| (fragments[at].1.index, free))
                     .collect();
                 let outcome = lab.blobs.rebuild(location.clone(), &targets).await.unwrap();
-                assert_eq!(outcome, [Rebuilt::Written, Rebuilt::Written]);
+                assert_eq!(outcome, [RebuildOutcome::Written, RebuildOutcome::Written]);
                 for ((&at, &drive), before) in lost.iter().zip(&free).zip(&before) {
                     let id = &fragments[at].1;
                     assert_eq!(&blocks(&lab.store, drive, id, 36), before, "{layout} {at}");
@@ -89,8 +89,8 @@ async fn a_target_that_fails_does_not_stop_the_other() {
         .rebuild(location(&receipt), &targets)
         .await
         .unwrap();
-    assert_eq!(outcome[0], Rebuilt::Written);
-    assert_matches!(&outcome[1], Rebuilt::Failed(reason) if reason.contains("switched on"));
+    assert_eq!(outcome[0], RebuildOutcome::Written);
+    assert_matches!(&outcome[1], RebuildOutcome::Failed(reason) if reason.contains("switched on"));
     assert!(!lab.store.has(fragments[5].0, &fragments[5].1));
     assert_eq!(lab.store.open_writers(), 0);
 }
@@ -201,7 +201,10 @@ async fn a_rebuild_yields_only_if_asked_to_and_only_to_clients() {
     for (rest_factor, has_client, runs) in [(1, false, 1), (0, true, 1), (1, true, 4)] {
         assert!(lab.store.lose(drive, &id));
         let _client = has_client.then(|| lab.blobs.readers().begin());
-        let (blobs, reads) = (lab.blobs.yielding(rest_factor), lab.blobs.counters().reads);
+        let (blobs, reads) = (
+            lab.blobs.with_rest_factor(rest_factor),
+            lab.blobs.counters().reads,
+        );
         blobs
             .rebuild(location(&receipt), &[(id.index, drive)])
             .await
@@ -218,7 +221,7 @@ async fn a_rebuild_takes_the_longest_runs_that_memory_is_spare_for_and_none_whil
         let lab = Lab::over(super::store_with(6), budget_mib << 20);
         let receipt = lab.put(LAYOUT, &bytes(128 * STRIPE, 1)).await;
         let (drive, id) = location(&receipt).fragments().next().unwrap();
-        let (targets, blobs) = ([(id.index, drive)], lab.blobs.yielding(1));
+        let (targets, blobs) = ([(id.index, drive)], lab.blobs.with_rest_factor(1));
         let reads = blobs.counters().reads;
         assert!(lab.store.lose(drive, &id));
         blobs.rebuild(location(&receipt), &targets).await.unwrap();
@@ -229,8 +232,8 @@ async fn a_rebuild_takes_the_longest_runs_that_memory_is_spare_for_and_none_whil
         for (source, _) in location(&receipt).fragments() {
             lab.store.fault(source, Fault::HangRead);
         }
-        let mut yielding = Box::pin(blobs.rebuild(location(&receipt), &targets));
-        assert!(futures::poll!(&mut yielding).is_pending());
+        let mut with_rest_factor = Box::pin(blobs.rebuild(location(&receipt), &targets));
+        assert!(futures::poll!(&mut with_rest_factor).is_pending());
         assert_eq!(blobs.memory_use().reads_bytes, SHORT_RUN_BYTES);
     }
 }

@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep};
 
 use super::{Lab, body, bytes, location, read, spec};
-use crate::put::{SLOW_STRIPES_AT_ONCE, TURN_TIMEOUT};
+use crate::put::{SLOW_STRIPE_PERMIT_TIMEOUT, SLOW_STRIPES_AT_ONCE};
 use crate::testing::store_with;
 use crate::{BlobStream, Receipt};
 
@@ -307,9 +307,9 @@ async fn slow_uploads_take_turns_to_write_but_not_behind_slow_drives_for_ever() 
         lab.blobs.put(spec(SMALL_LAYOUT, data.len()), body)
     });
     let count = async {
-        sleep(10 * PAUSE + TURN_TIMEOUT / 2).await;
+        sleep(10 * PAUSE + SLOW_STRIPE_PERMIT_TIMEOUT / 2).await;
         let in_turn = lab.store.held_blocks() / 6;
-        sleep(TURN_TIMEOUT).await;
+        sleep(SLOW_STRIPE_PERMIT_TIMEOUT).await;
         (in_turn, lab.store.held_blocks() / 6)
     };
     let (receipts, stripes) = tokio::join!(join_all(puts), count);

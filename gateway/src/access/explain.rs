@@ -303,28 +303,28 @@ fn step(check: &Check<'_>, need: Need) -> AuditDecision {
             false => (it.outcome, it.explanation()),
         }
     });
-    let (allowed, reason) =
-        if need.scope == Scope::Account && check.request.is_released_limited_key() {
-            (
-                true,
-                "a limited key can list the buckets that are within its limit".to_owned(),
-            )
-        } else if !check.passes(outcome) {
-            (false, reason)
-        } else if let Some(guard) = check.guard(need.action, need.scope) {
-            (false, guard.to_owned())
-        } else if let Err(refused) = released_keys::check_head(check.request) {
-            (false, refused.text().to_owned())
-        } else if let Some(refused) = refused_acl(check, need) {
-            (false, refused.to_owned())
-        } else if outcome == Outcome::DependsOnObject {
-            (
-                true,
-                "it is allowed for an upload whose creation was allowed".to_owned(),
-            )
-        } else {
-            (true, reason)
-        };
+    let (allowed, reason) = if need.scope == Scope::Account && check.request.is_legacy_limited_key()
+    {
+        (
+            true,
+            "a limited key can list the buckets that are within its limit".to_owned(),
+        )
+    } else if !check.passes(outcome) {
+        (false, reason)
+    } else if let Some(guard) = check.guard(need.action, need.scope) {
+        (false, guard.to_owned())
+    } else if let Err(refused) = released_keys::check_head(check.request) {
+        (false, refused.text().to_owned())
+    } else if let Some(refused) = refused_acl(check, need) {
+        (false, refused.to_owned())
+    } else if outcome == Outcome::DependsOnObject {
+        (
+            true,
+            "it is allowed for an upload whose creation was allowed".to_owned(),
+        )
+    } else {
+        (true, reason)
+    };
     AuditDecision {
         action: need.action.to_owned(),
         resource: check.resource().to_owned(),

@@ -108,7 +108,7 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
     );
     let check = match (scope, target.bucket(), request.bucket.as_deref()) {
         // A limited key from `holdfast admin key create` may list the buckets within its limit.
-        (Scope::Account, ..) if request.is_released_limited_key() => {
+        (Scope::Account, ..) if request.is_legacy_limited_key() => {
             return Ok(Authorized::default());
         }
         (Scope::Account | Scope::NewBucket, ..) | (_, None, _) => check,
@@ -262,7 +262,7 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
     let kind = needs::lookup_of(request.facts.operation());
     let check = Check::of(request, object);
     check.operation(kind)?;
-    if request.is_released_limited_key() && is_own(request, object.bucket) {
+    if request.is_legacy_limited_key() && is_own(request, object.bucket) {
         return Ok(());
     }
     // With MinIO compatibility, read permission implies listing only if it does not depend on the
@@ -291,7 +291,7 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
 pub(crate) fn may_list_all_buckets(request: &Request) -> bool {
     let need = needs::main(OperationKind::ListBuckets, None);
     !request.facts.is_like_minio
-        || request.is_released_limited_key()
+        || request.is_legacy_limited_key()
         || Check::new(request, None, None, None).would_allow(need)
 }
 
@@ -371,7 +371,7 @@ const fn copy_source(operation: &Operation) -> Option<&CopySource> {
 /// Returns the error for a missing bucket. It is 404, except that a limited key from
 /// `holdfast admin key create` gets 403 for buckets outside its limit.
 fn missing_bucket(check: &Check<'_>, kind: OperationKind, name: &BucketName) -> S3Error {
-    if check.request.is_released_limited_key()
+    if check.request.is_legacy_limited_key()
         && let Err(denied) = check.operation(kind)
     {
         return denied;

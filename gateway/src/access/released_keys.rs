@@ -15,7 +15,7 @@ use super::uses_acls;
 use crate::request::Request;
 
 pub(super) fn check_head(request: &Request) -> Result<(), S3Error> {
-    if !request.is_released_limited_key() {
+    if !request.is_legacy_limited_key() {
         return Ok(());
     }
     let (facts, bucket) = (&request.facts, request.bucket.as_deref());
@@ -41,7 +41,7 @@ pub(super) fn check_document(request: &Request, operation: &Operation) -> Result
         }
         _ => false,
     };
-    refuse_if(opens && request.is_released_limited_key())
+    refuse_if(opens && request.is_legacy_limited_key())
 }
 
 fn refuse_if(is_new_power: bool) -> Result<(), S3Error> {

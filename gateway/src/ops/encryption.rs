@@ -197,7 +197,7 @@ impl Handler {
                  request without sending encryption parameters.",
             )),
             (Some(StoredEncryption::CustomerKey { salt, code }), Some(key)) => {
-                if key.is_of(&verifier(salt, code)) {
+                if key.matches_verifier(&verifier(salt, code)) {
                     Ok(ChosenEncryption::Customer(key.clone()))
                 } else {
                     Err(S3Error::invalid_request(
@@ -253,7 +253,7 @@ impl Handler {
         match chosen {
             ChosenEncryption::Server => self
                 .keyring
-                .wrapping_objects()
+                .wrapping_key_for_objects()
                 .map(drop)
                 .map_err(no_wrapping_key),
             ChosenEncryption::Plain | ChosenEncryption::Customer(_) | ChosenEncryption::Kms(..) => {
@@ -313,7 +313,7 @@ impl Handler {
         }
         if input.encryption.kms.is_none()
             && input.encryption.by_default
-            && let Err(error @ NoWrappingKey::Reserved(_)) = self.keyring.wrapping_objects()
+            && let Err(error @ NoWrappingKey::Reserved(_)) = self.keyring.wrapping_key_for_objects()
         {
             return Err(no_wrapping_key(error));
         }
@@ -409,7 +409,7 @@ pub(super) fn check_key(
         (Some(StoredEncryption::ServerKey), None) => Ok(Some(AppliedEncryption::ServerKey)),
         (Some(StoredEncryption::Kms(stored)), None) => Ok(Some(kms::shown(stored))),
         (Some(StoredEncryption::CustomerKey { salt, code }), Some(key)) => {
-            if key.is_of(&verifier(salt, code)) {
+            if key.matches_verifier(&verifier(salt, code)) {
                 Ok(Some(AppliedEncryption::by_customer(key)))
             } else {
                 Err(S3Error::message(

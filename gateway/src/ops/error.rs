@@ -106,7 +106,9 @@ impl<'a> Target<'a> {
             MetadataError::PreconditionFailed { condition } => {
                 S3Error::precondition_failed(condition)
             }
-            MetadataError::ChangedMeanwhile => S3Error::new(ErrorCode::ConditionalRequestConflict),
+            MetadataError::ChangedDuringUpload => {
+                S3Error::new(ErrorCode::ConditionalRequestConflict)
+            }
             MetadataError::Locked => S3Error::message(
                 ErrorCode::AccessDenied,
                 "Access Denied because object protected by object lock.",
@@ -148,7 +150,7 @@ impl<'a> Target<'a> {
                 S3Error::message(ErrorCode::InvalidBucketState, message)
                     .with("BucketName", self.bucket.to_string())
             }
-            MetadataError::NoRoom(_) => unavailable(crate::outcomes::METADATA_FULL).because(error),
+            MetadataError::NoSpace(_) => unavailable(crate::outcomes::METADATA_FULL).because(error),
             MetadataError::NotFound(_)
             | MetadataError::Exists(_)
             | MetadataError::IamConflict
@@ -263,7 +265,7 @@ pub(super) fn commit_failure(error: &MetadataError) -> PutFailure {
     match error {
         MetadataError::OutcomeUnknown(_)
         | MetadataError::Unavailable(_)
-        | MetadataError::NoRoom(_) => PutFailure::Metadata,
+        | MetadataError::NoSpace(_) => PutFailure::Metadata,
         _ if error.kind() == ErrorKind::Corrupt => PutFailure::Internal,
         _ => PutFailure::Refused,
     }

@@ -417,7 +417,7 @@ impl ReadState {
         let has_begun = self.at > self.start;
         let get = |location, range| {
             if has_begun {
-                blobs.get_on(location, range)
+                blobs.get_continued(location, range)
             } else {
                 blobs.get(location, range)
             }
@@ -477,7 +477,7 @@ impl ReadState {
         let failed_location = current.slice.blob.clone();
         // A replaced version has no slices, but its blobs stay until this read ends.
         let slice = slices.into_iter().next().unwrap_or(current.slice);
-        let mut locations = metadata.everywhere(slice.blob.blob).await?;
+        let mut locations = metadata.placements_in_all_regions(slice.blob.blob).await?;
         let region = &failed_location.placement.region;
         let in_region = locations.iter().find(|it| it.placement.region == *region);
         if current.reloaded == PlacementReloaded::No

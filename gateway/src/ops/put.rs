@@ -91,7 +91,7 @@ impl Handler {
             blob,
             digests,
             unpublished,
-            taken_len,
+            prefix_len,
         } = self.write(&plan, body, &chosen).await?;
         let etag = chosen.etag(op, &digests.md5);
         let checksum = ObjectChecksum::full_object(digests.checksum);
@@ -107,7 +107,7 @@ impl Handler {
             bucket: input.bucket.as_str().to_owned(),
             key: input.key.as_bytes().to_vec(),
             blob,
-            taken_len,
+            prefix_len,
             etag: etag.as_str().to_owned(),
             attributes,
             condition: convert::stored_condition(&input.condition),

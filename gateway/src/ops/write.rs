@@ -46,7 +46,7 @@ pub(super) struct Written {
     /// The digests computed over the body.
     pub(super) digests: BodyDigests,
     /// The body's length, if the blob has padding after it.
-    pub(super) taken_len: Option<u64>,
+    pub(super) prefix_len: Option<u64>,
     /// The fragments to delete if the body is never published.
     pub(super) unpublished: Option<Unpublished>,
 }
@@ -198,14 +198,14 @@ impl Handler {
                     op: OpId::generate(),
                     blob: None,
                     digests,
-                    taken_len: None,
+                    prefix_len: None,
                     unpublished: None,
                 })
             }
             Some(digests) => Ok(Written {
                 op,
                 blob,
-                taken_len: (digests.object_len < len).then_some(digests.object_len),
+                prefix_len: (digests.object_len < len).then_some(digests.object_len),
                 digests,
                 unpublished,
             }),

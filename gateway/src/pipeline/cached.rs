@@ -44,9 +44,9 @@ const FAILED_OVER: &str = "The request met a failover, and may or may not have t
 
 /// The free space for buffered bodies, in bytes.
 #[derive(Clone)]
-pub(super) struct CopyBudget(pub(super) Arc<Semaphore>);
+pub(super) struct BodyBufferBudget(pub(super) Arc<Semaphore>);
 
-impl Default for CopyBudget {
+impl Default for BodyBufferBudget {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(scaled(ALL_COPIES_LEN))))
     }

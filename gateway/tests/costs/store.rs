@@ -230,7 +230,7 @@ async fn open_metadata(folder: &Path, drives: Arc<LocalStore>, hook: Arc<Stateme
         rebase_bytes: JournalConfig::REBASE_BYTES,
         check_every: JournalConfig::CHECK_EVERY,
     };
-    metadata.keep_journal(journal).await.unwrap();
+    metadata.start_journal(journal).await.unwrap();
     metadata
 }
 

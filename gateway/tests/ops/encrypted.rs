@@ -687,7 +687,7 @@ async fn master_keys_change_while_objects_are_read_and_written() {
     let refused = lab.put_as(input, body(b"x")).await;
     assert_eq!(code(refused), ErrorCode::ServiceUnavailable);
     lab.metadata
-        .admit_master_keys(vec![new.to_string()])
+        .register_master_keys(vec![new.to_string()])
         .await
         .unwrap();
     lab.put_as(put_by("new", WriteEncryption::ServerKey), body(&bytes))

@@ -100,7 +100,7 @@ impl Lab {
         );
         let keyring = Keyring::new([MasterKey::random(1)]).unwrap();
         let first = keyring.wrapping().unwrap().id().to_string();
-        metadata.admit_master_keys(vec![first]).await.unwrap();
+        metadata.register_master_keys(vec![first]).await.unwrap();
         let gateway = Gateway::new(GatewayParts {
             metadata: metadata.clone(),
             blobs: blobs.clone(),

@@ -50,7 +50,7 @@ pub fn evaluate_assume_role<'a>(
 ) -> Decision<'a> {
     let evaluation = role.evaluation(action, Some(caller), conditions);
     if caller.legacy_key_policy().is_some() {
-        return evaluation.decision(Reason::NotForReleasedKeys);
+        return evaluation.decision(Reason::NotForLegacyKeys);
     }
     let search = &evaluation.search;
     let all = (evaluation.user_policies())

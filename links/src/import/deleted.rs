@@ -42,7 +42,7 @@ pub(super) enum Disposal {
     /// Move it to the set-aside bucket, because the source has deleted or lost it.
     SetAside,
     /// Record a conflict for an operator to resolve.
-    Dispute,
+    ConflictCause,
 }
 
 /// The bucket for the objects that the source of an import may have lost rather than deleted.
@@ -261,23 +261,23 @@ impl KeySync<'_> {
     pub(super) async fn disposal_of(&self, copy: &Version) -> Result<Disposal> {
         let (source, mode) = (self.source, self.mode);
         if !mode.is_pass || self.engine.is_under_compliance(copy).await? {
-            return Ok(Disposal::Dispute);
+            return Ok(Disposal::ConflictCause);
         }
         if mode.allows_empty {
             return Ok(if mode.deletes {
                 Disposal::SetAside
             } else {
-                Disposal::Dispute
+                Disposal::ConflictCause
             });
         }
         if source.facts.has_ever_switched() {
-            return Ok(Disposal::Dispute);
+            return Ok(Disposal::ConflictCause);
         }
         let metadata = &self.engine.metadata;
         let is_doubtful = !source.has_later_version_than(metadata, copy).await?
             && (mode.is_disputed || source.may_have_rolled_back(metadata).await?);
         Ok(match is_doubtful {
-            true => Disposal::Dispute,
+            true => Disposal::ConflictCause,
             false => Disposal::SetAside,
         })
     }

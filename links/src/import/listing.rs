@@ -175,7 +175,7 @@ impl Merge<'_> {
         let touched = self
             .engine
             .metadata
-            .import_touched(query.bucket, &keys, &prefixes)
+            .locally_known_names(query.bucket, &keys, &prefixes)
             .await?;
         let mut merged = if self.has_versions {
             self.all_versions(&page).await?

@@ -37,7 +37,7 @@ use super::volume::returned::AfterReturn;
 use crate::Engine;
 use crate::remote::{Result, TransferError, retrying};
 use page::Page;
-use progress::{Forecast, KeysAhead, cost};
+use progress::{Forecast, KeysInFlight, cost};
 
 /// Maximum number of keys by which the pass runs ahead of a slow key.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
@@ -73,7 +73,7 @@ struct Walk {
     waiting_keys: Semaphore,
     /// A key was still unreadable after [`OUTAGE_PAUSES`], so later ones don't wait.
     has_stopped_waiting: AtomicBool,
-    ahead: Mutex<KeysAhead>,
+    ahead: Mutex<KeysInFlight>,
     /// Set while MinIO's volume is copied.
     volume: Option<VolumePass>,
 }

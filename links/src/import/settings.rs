@@ -10,7 +10,7 @@ mod setting;
 
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_habits, minio_policy};
-use holdfast_metadata::imports::{SeenSetting, SeenSettings, SourceFacts};
+use holdfast_metadata::imports::{SeenSetting, SeenSettings, SourceInfo};
 use holdfast_metadata::model::BucketId;
 use holdfast_s3_client::xml;
 use http::Method;
@@ -251,7 +251,7 @@ impl Source {
         engine: &Engine,
         existing: Option<BucketId>,
     ) -> Result<Settings> {
-        let names = Vec::from_iter(SETTINGS.iter().map(|it| it.name).chain([SourceFacts::KMS]));
+        let names = Vec::from_iter(SETTINGS.iter().map(|it| it.name).chain([SourceInfo::KMS]));
         let skipped = &self.facts.skipped_settings;
         if let Some(unknown) = skipped.iter().find(|it| !names.contains(&it.as_str())) {
             return Err(TransferError::Refused(format!(

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_gateway::ops::transfer;
-use holdfast_metadata::imports::{Import, ImportPhase, SourceFacts};
+use holdfast_metadata::imports::{Import, ImportPhase, SourceInfo};
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
 use holdfast_metadata::objects::foreign::VersionLocation;
 use holdfast_model::timestamp::Timestamp;
@@ -39,7 +39,7 @@ pub(crate) struct Source {
     /// The bucket's name here.
     pub(super) name: BucketName,
     pub(super) remote_name: String,
-    pub(super) facts: SourceFacts,
+    pub(super) facts: SourceInfo,
     /// Whether the import's last pass is running. No later pass would copy a key that a client
     /// reads now, so the read copies it.
     pub(super) is_finishing: bool,

@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use holdfast_gateway::request::Request;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::imports::{
-    ImportJob, ImportPhase, ImportProblem, Pass, SourceFacts, VolumeFacts,
+    ImportJob, ImportPhase, ImportProblem, Pass, SourceInfo, VolumeInfo,
 };
 use holdfast_metadata::model::{BucketId, Version};
 use holdfast_s3::name::BucketName;
@@ -77,11 +77,11 @@ impl Source {
             remote,
             name: options.bucket.clone(),
             remote_name: options.source_bucket.as_str().to_owned(),
-            facts: SourceFacts {
+            facts: SourceInfo {
                 bucket: (options.source_bucket != options.bucket)
                     .then(|| options.source_bucket.as_str().to_owned()),
                 skipped_settings: options.skipped_settings.clone(),
-                ..SourceFacts::default()
+                ..SourceInfo::default()
             },
             is_finishing: false,
             checks_etags: true,
@@ -212,9 +212,9 @@ impl Engine {
             match &source.remote.volume {
                 None => source.facts.hides_keys = source.is_minio().await?,
                 Some(volume) => {
-                    source.facts.volume = Some(VolumeFacts {
+                    source.facts.volume = Some(VolumeInfo {
                         activity: volume.activity().await?.stamp,
-                        ..VolumeFacts::default()
+                        ..VolumeInfo::default()
                     });
                 }
             }

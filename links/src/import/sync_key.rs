@@ -242,7 +242,7 @@ impl KeySync<'_> {
 
     async fn follow_delete(&self, own: &Version, result: &mut Comparison) -> Result<()> {
         let cause = match self.disposal_of(own).await? {
-            Disposal::Dispute => Cause::Absent,
+            Disposal::ConflictCause => Cause::Absent,
             _ if self.mode.is_disputed && !self.mode.deletes => Cause::Absent,
             _ if !self.mode.deletes => Cause::Deleted,
             disposal => match self.engine.dispose_of(self.source, own, disposal).await {

@@ -5,7 +5,7 @@
 //! the destination's current object as this store last saw or wrote it.
 //!
 //! An object there is replaced only if it matches a receipt, or if an operator has chosen to
-//! discard it. Anything else is a conflict for the operator, whose cause is a [`Dispute`]. Writes
+//! discard it. Anything else is a conflict for the operator, whose cause is a [`ConflictCause`]. Writes
 //! are conditional where the destination supports that, because the object may change during an
 //! upload of several hours.
 //!
@@ -26,7 +26,7 @@ use crate::remote::{Result, TransferError};
 
 /// The cause of a conflict. The current objects stay different until an operator chooses one.
 #[derive(Clone, Copy)]
-pub(super) enum Dispute {
+pub(super) enum ConflictCause {
     WrittenThere,
     DeletedThere,
     /// The version was deleted here, and deletes of versions are not replicated.
@@ -102,7 +102,9 @@ impl<'a> Reconciler<'a> {
             .is_some_and(|it| !self.may_replace(it))
             && !mutant::active(Mutant::LinkReplacesUnseen)
         {
-            return self.dispute(Dispute::WrittenThere, version, there).await;
+            return self
+                .dispute(ConflictCause::WrittenThere, version, there)
+                .await;
         }
         self.replace(version, there).await.map(|()| true)
     }
@@ -129,7 +131,8 @@ impl<'a> Reconciler<'a> {
                             .await?
                             .object
                             .is_some();
-                (is_hidden || is_mirror && version.is_imported()).then_some(Dispute::DeletedThere)
+                (is_hidden || is_mirror && version.is_imported())
+                    .then_some(ConflictCause::DeletedThere)
             }
             Some(object)
                 if object.has_receipt(&sent) || self.visit.is_same(version, object).await? =>
@@ -137,7 +140,7 @@ impl<'a> Reconciler<'a> {
                 let known = self.matching_receipt(object).unwrap_or(sent);
                 return self.adopt_current(version, object, Some(&known)).await;
             }
-            Some(object) if !self.may_replace(object) => Some(Dispute::WrittenThere),
+            Some(object) if !self.may_replace(object) => Some(ConflictCause::WrittenThere),
             Some(object) => {
                 let is_last_write = self
                     .receipts
@@ -147,8 +150,8 @@ impl<'a> Reconciler<'a> {
                     object.receipt.id.is_some(),
                     version.is_delete_marker && !is_last_write,
                 ) {
-                    (true, true) => Some(Dispute::MarkerRemovedThere),
-                    (true, false) if !is_mirror => Some(Dispute::VersionDeletedHere),
+                    (true, true) => Some(ConflictCause::MarkerRemovedThere),
+                    (true, false) if !is_mirror => Some(ConflictCause::VersionDeletedHere),
                     _ => None,
                 }
             }
@@ -188,7 +191,7 @@ impl<'a> Reconciler<'a> {
     /// Carries out the operator's choice, or reports the difference. Returns whether `version` was sent.
     pub(super) async fn dispute(
         &mut self,
-        dispute: Dispute,
+        dispute: ConflictCause,
         version: Option<&'a Version>,
         there: &Lookup,
     ) -> Result<bool> {
@@ -200,7 +203,7 @@ impl<'a> Reconciler<'a> {
         )
         .to_string();
         match self.report.choice(&theirs, &ours) {
-            Choice::Here if !matches!(dispute, Dispute::OnlyThere) => {
+            Choice::Here if !matches!(dispute, ConflictCause::OnlyThere) => {
                 let discarded = there
                     .object
                     .as_ref()
@@ -313,7 +316,7 @@ fn may_be_about_condition(error: &holdfast_s3_client::Error) -> bool {
         )
 }
 
-impl Dispute {
+impl ConflictCause {
     fn describe(self, side: &str) -> (DifferenceKind, String) {
         use DifferenceKind::{Conflict, Mismatch};
         match self {

@@ -6,7 +6,7 @@
 
 use holdfast_s3_client::{ListRequest, Marker, Page};
 
-use super::current::Dispute;
+use super::current::ConflictCause;
 use super::route::OpenRoute;
 use super::visit::Reconciler;
 use crate::remote::Result;
@@ -85,7 +85,7 @@ impl Reconciler<'_> {
         {
             return Ok(());
         }
-        self.dispute(Dispute::OnlyThere, None, &there)
+        self.dispute(ConflictCause::OnlyThere, None, &there)
             .await
             .map(drop)
     }

@@ -8,7 +8,7 @@
 //!
 //! Other clients may still write directly to the source, and the mirror must not destroy their
 //! writes. So it replaces an object only if this store knows of that object, or the local change is
-//! known to be later. Any other difference is a conflict (a `Dispute`), which the operator
+//! known to be later. Any other difference is a conflict (a `ConflictCause`), which the operator
 //! resolves.
 //!
 //! What this store knows about the source is stored in *receipts*, each with an object's id, ETag,
@@ -24,7 +24,7 @@ use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::{Version, Versioning};
 use uuid::Uuid;
 
-use super::current::Dispute;
+use super::current::ConflictCause;
 use super::observe::{Lookup, Observed};
 use super::route::OpenRoute;
 use super::visit::{Reconciler, Visit};
@@ -97,14 +97,14 @@ impl<'a> Reconciler<'a> {
         current: Option<&Version>,
         there: &Lookup,
         is_untouched: bool,
-    ) -> Option<Dispute> {
+    ) -> Option<ConflictCause> {
         if there.object.is_none() {
             current.filter(|it| it.is_imported() && !it.is_delete_marker)?;
             let was_there = self
                 .receipts
                 .get(&Receipt::SEEN)
                 .is_some_and(|it| !it.etag.is_empty());
-            return (is_untouched || was_there).then_some(Dispute::DeletedThere);
+            return (is_untouched || was_there).then_some(ConflictCause::DeletedThere);
         }
         let is_restored = match current {
             Some(current) => self
@@ -116,8 +116,8 @@ impl<'a> Reconciler<'a> {
             None => self.receipts.values().any(|it| it.is_skipped),
         };
         is_restored
-            .then_some(Dispute::RestoredHere)
-            .or(is_untouched.then_some(Dispute::WrittenThere))
+            .then_some(ConflictCause::RestoredHere)
+            .or(is_untouched.then_some(ConflictCause::WrittenThere))
     }
 
     /// Checks whether the source's object `there` may be replaced, and if so stores it as the
@@ -173,7 +173,7 @@ impl<'a> Reconciler<'a> {
             return Ok(false);
         };
         let to = self.visit.to;
-        if self.report.has_record() || to.shown_until_ms().await?.is_none() {
+        if self.report.has_record() || to.import_began_ms().await?.is_none() {
             return Ok(false);
         }
         let until_ms = to
@@ -202,7 +202,7 @@ impl<'a> Reconciler<'a> {
         if self.receipts.keys().any(|uid| *uid != Receipt::IN_FLIGHT) {
             return Ok(false);
         }
-        match self.visit.to.shown_until_ms().await? {
+        match self.visit.to.import_began_ms().await? {
             Some(at_ms) => self.visit.is_from_before(there, at_ms).await,
             None => Ok(false),
         }
@@ -219,9 +219,9 @@ impl OpenRoute {
     /// to that date were visible ("shown") to clients of this store from the start. Returns `None`
     /// if the source's bucket has a new creation date: it may have been deleted and recreated, and
     /// its objects may then never have been visible here.
-    async fn shown_until_ms(&self) -> Result<Option<u64>> {
+    async fn import_began_ms(&self) -> Result<Option<u64>> {
         let read = self
-            .shown_until_ms
+            .import_began_ms
             .get_or_try_init(|| self.read_shown_until_ms());
         read.await.copied()
     }

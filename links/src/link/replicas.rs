@@ -4,14 +4,14 @@
 //! "Here" is this store, and "there" is the destination of the replication. A *receipt* records the
 //! id, ETag, tags and lock with which a version arrived there. A version that the destination
 //! already has is *adopted*: it gets a receipt without being sent. A remaining difference is
-//! reported as a `Dispute`.
+//! reported as a `ConflictCause`.
 
 use futures::FutureExt;
 use holdfast_gateway::ops::transfer::replica_id;
 use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::Version;
 
-use super::current::Dispute;
+use super::current::ConflictCause;
 use super::observe::Observed;
 use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
@@ -154,7 +154,7 @@ impl<'a> Reconciler<'a> {
         let there = self.observe_current().await?;
         let dispute = match &there.object {
             None if version.is_delete_marker => return Ok(()),
-            None => Dispute::DeletedThere,
+            None => ConflictCause::DeletedThere,
             Some(object)
                 if self
                     .receipt_for(version)
@@ -170,14 +170,14 @@ impl<'a> Reconciler<'a> {
                     .iter()
                     .any(|it| object.has_receipt(&it.1)) =>
             {
-                Dispute::VersionDeletedHere
+                ConflictCause::VersionDeletedHere
             }
             Some(object) if version.is_delete_marker && self.matching_receipt(object).is_some() => {
-                Dispute::MarkerRemovedThere
+                ConflictCause::MarkerRemovedThere
             }
             // If the other site replicates its write to this store, the conflict ends when that
             // write arrives.
-            Some(_) => Dispute::WrittenThere,
+            Some(_) => ConflictCause::WrittenThere,
         };
         self.dispute(dispute, Some(version), &there).await.map(drop)
     }

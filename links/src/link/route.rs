@@ -52,7 +52,7 @@ pub(super) struct OpenRoute {
     pub(super) lacks_conditions: [AtomicBool; 2],
     /// For a mirror: when the import began, by the source's clock. Clients here could see the
     /// source's objects up to this date, so the mirror may replace those objects.
-    pub(super) shown_until_ms: OnceCell<Option<u64>>,
+    pub(super) import_began_ms: OnceCell<Option<u64>>,
     has_default_kms: OnceCell<bool>,
     is_minio: OnceCell<bool>,
     pub(super) stopping: CancellationToken,
@@ -164,7 +164,7 @@ impl OpenRoute {
             origin: None,
             has_literal_keys: false,
             is_holdfast: false,
-            shown_until_ms: OnceCell::new(),
+            import_began_ms: OnceCell::new(),
             lacks_conditions: Default::default(),
             has_default_kms: OnceCell::new(),
             is_minio: OnceCell::new(),

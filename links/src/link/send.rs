@@ -277,7 +277,7 @@ impl Visit<'_> {
     pub(super) async fn may_drop_kms(&self, tags: &BTreeMap<String, String>) -> Result<bool> {
         let route = &self.to.route;
         if !route.plan.is_mirror() {
-            let mut rules = route.plan.selecting(self.key.as_bytes(), tags);
+            let mut rules = route.plan.rules_matching(self.key.as_bytes(), tags);
             return Ok(rules.any(|it| it.may_drop_kms));
         }
         let imports = self.to.engine.metadata.imports(Some(route.bucket)).await?;

@@ -132,7 +132,7 @@ impl StatementHook for MirrorOnDemand {
 /// Visits each queued key once, also those that have failed.
 pub(crate) async fn run_routes(engine: &Engine) {
     let metadata = engine.gateway().metadata();
-    while metadata.feed_routes().await.unwrap() {}
+    while metadata.enqueue_route_changes().await.unwrap() {}
     for route in metadata.routes(None).await.unwrap() {
         metadata.retry_route(route.id).await.unwrap();
         engine
@@ -241,7 +241,7 @@ impl Store {
             .await
             .unwrap();
         let key = machine.keyring.wrapping().unwrap().id().to_string();
-        metadata.admit_master_keys(vec![key]).await.unwrap();
+        metadata.register_master_keys(vec![key]).await.unwrap();
         let settings = LinkSettings {
             parallel: 1,
             ..LinkSettings::default()

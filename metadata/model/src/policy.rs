@@ -323,7 +323,7 @@ impl Policy {
     }
 
     /// Whether the same rules apply to both keys.
-    pub fn treats_alike(&self, key: &[u8], other: &[u8]) -> bool {
+    pub fn has_same_rules_for(&self, key: &[u8], other: &[u8]) -> bool {
         let mut prefixes = self.rules.iter().map(|rule| rule.prefix.as_bytes());
         prefixes.all(|prefix| key.starts_with(prefix) == other.starts_with(prefix))
     }
@@ -346,7 +346,7 @@ impl Policy {
     }
 
     /// Whether the policy specifies a drive class anywhere.
-    pub fn names_a_class(&self) -> bool {
+    pub fn has_drive_class(&self) -> bool {
         !self.class.is_default()
             || self.rules.iter().any(|rule| rule.class.is_some())
             || self.regions.iter().any(|named| named.class.is_some())
@@ -513,7 +513,7 @@ mod tests {
     #[test]
     fn a_regions_class_comes_before_a_rules_and_that_before_the_policys() {
         let mut policy = policy("4+2");
-        assert!(!policy.names_a_class());
+        assert!(!policy.has_drive_class());
         policy.class = "hdd".parse().unwrap();
         policy.rules = vec![
             rule("", 0, Some(1 << 20), "4+2"),

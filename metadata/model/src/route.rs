@@ -130,16 +130,16 @@ impl RoutePlan {
     /// rules equal the first enabled rules of `stored`, ignoring start times. `stored` may have
     /// further rules, because storing a plan can append rules that preserve earlier start times.
     pub fn repeats(&self, stored: &Self) -> bool {
-        let undated = |rule: &LinkRule| LinkRule {
+        let without_start_times = |rule: &LinkRule| LinkRule {
             from_ms: rule.from_ms.and(Some(0)),
             deletes_from_ms: rule.deletes_from_ms.and(Some(0)),
             ..rule.clone()
         };
-        let mut old = stored.enabled_rules().map(undated);
+        let mut old = stored.enabled_rules().map(without_start_times);
         self.destination == stored.destination
             && self
                 .enabled_rules()
-                .all(|it| old.next() == Some(undated(it)))
+                .all(|it| old.next() == Some(without_start_times(it)))
     }
 
     /// Returns the date of the oldest versions that any rule sends, or `None` if a rule sends all.
@@ -153,7 +153,7 @@ impl RoutePlan {
     }
 
     /// Returns the enabled rules whose filters match an object.
-    pub fn selecting<'p>(
+    pub fn rules_matching<'p>(
         &'p self,
         key: &[u8],
         tags: &BTreeMap<String, String>,
@@ -161,9 +161,10 @@ impl RoutePlan {
         // A user's or role's permissions were checked only for the filter's tag values. Skip an
         // object that also has such a tag in another letter case with another value, because a Deny
         // on that value might forbid the author to read it.
-        let is_of_user = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
-        self.enabled_rules()
-            .filter(move |it| it.selects(key, tags) && !(is_of_user && it.is_contradicted_by(tags)))
+        let has_iam_author = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
+        self.enabled_rules().filter(move |it| {
+            it.selects(key, tags) && !(has_iam_author && it.is_contradicted_by(tags))
+        })
     }
 
     /// Whether the prefix of an enabled rule matches the key.

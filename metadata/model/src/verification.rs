@@ -157,7 +157,7 @@ pub struct Findings {
 }
 
 /// Number of findings that are kept per invariant. More than that usually share one cause.
-pub const KEPT: u64 = 200;
+pub const MAX_FINDINGS_KEPT: u64 = 200;
 
 impl Findings {
     /// Returns the total number of findings.
@@ -173,14 +173,14 @@ impl Findings {
     /// Whether another finding of this invariant would be kept, so that looking up its objects is
     /// worthwhile.
     pub fn has_room(&self, invariant: Invariant) -> bool {
-        self.count.get(&invariant).copied().unwrap_or(0) < KEPT
+        self.count.get(&invariant).copied().unwrap_or(0) < MAX_FINDINGS_KEPT
     }
 
     /// Counts the finding, and keeps it if there is space.
     pub fn add(&mut self, finding: Finding) {
         let count = self.count.entry(finding.invariant).or_default();
         *count += 1;
-        if *count <= KEPT {
+        if *count <= MAX_FINDINGS_KEPT {
             self.first.push(finding);
         }
     }
@@ -188,7 +188,7 @@ impl Findings {
 
 /// Counts of the items that a verification examined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Looked {
+pub struct ExaminedCounts {
     /// Versions and delete markers.
     pub versions: u64,
     /// Blobs in any state.
@@ -251,7 +251,7 @@ pub struct Report {
     /// When it ended.
     pub ended_ms: u64,
     /// Counts of the examined items.
-    pub looked: Looked,
+    pub looked: ExaminedCounts,
     /// The drives.
     pub drives: Vec<DriveCheck>,
     /// Violations of an invariant.
@@ -275,7 +275,7 @@ impl Report {
             depth,
             began_ms,
             ended_ms: began_ms,
-            looked: Looked::default(),
+            looked: ExaminedCounts::default(),
             drives: Vec::new(),
             broken: Findings::default(),
             degraded: Findings::default(),

@@ -6,7 +6,7 @@ use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
 use crate::buckets::mode::{BucketMode, Capability};
-use crate::buckets::quota::account::{self, room_columns};
+use crate::buckets::quota::account::{self, remaining_quota_columns};
 use crate::buckets::rate_limits;
 use crate::command::CreateBucket;
 use crate::engine::apply::Apply;
@@ -32,7 +32,7 @@ impl Apply for CreateBucket {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Bucket> {
         super::policies::commands::require(tx, &self.policy).await?;
-        let access_settings = bucket::of_new_bucket(tx, &self.access).await?;
+        let access_settings = bucket::initial_settings(tx, &self.access).await?;
         let owner = self.access.owner;
         let owner_id = (owner != AccountId::FIRST).then(|| owner.to_string());
         let created_ms = tx.now_ms();
@@ -86,7 +86,7 @@ impl Apply for CreateBucket {
             replication: BucketReplication::default(),
             owner,
             mode: BucketMode::default(),
-            account_room: RemainingQuota::default(),
+            account_remaining: RemainingQuota::default(),
         })
     }
 }
@@ -171,8 +171,8 @@ pub async fn set_versioning(tx: &mut Tx<'_>, name: &str, versioning: Versioning)
 /// `BucketNotEmpty` if the bucket may have data in a region that would be excluded.
 pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region>) -> Result<()> {
     let bucket = lock_exclusive(tx, &bucket).await?;
-    let goes_on = |region: &Region| regions.contains(region);
-    let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
+    let is_still_allowed = |region: &Region| regions.contains(region);
+    let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(is_still_allowed);
     if !regions.is_empty() && !admits_all {
         bucket.check_allows(Capability::Confinement)?;
         routes::refuse_if_any(tx, &bucket, "be confined to regions", |_| true).await?;
@@ -184,7 +184,7 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
             )
             .await?;
         if left.is_none() {
-            safe_points::recover::refuse_if_kept(tx, &bucket).await?;
+            safe_points::recover::refuse_if_loss_snapshot(tx, &bucket).await?;
         }
         if left.is_some() || !safe_points::drop_unless_user_history(tx, bucket.id).await? {
             return Err(MetadataError::BucketNotEmpty);
@@ -213,7 +213,7 @@ pub async fn set_default_encryption(
     bucket: &str,
     value: Option<String>,
 ) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::bucket(bucket).exclusive()])
+    tx.run_sequentially(&[Lock::bucket(bucket).exclusive()])
         .await?;
     let changed = tx
         .execute(
@@ -244,7 +244,7 @@ pub(crate) fn by_name(name: &str) -> Statement<'_> {
             "SELECT ",
             bucket_columns!(),
             ", ",
-            room_columns!(),
+            remaining_quota_columns!(),
             " FROM buckets WHERE name = $1"
         ),
         values![name],
@@ -258,7 +258,7 @@ pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
             "SELECT ",
             bucket_columns!(),
             ", ",
-            room_columns!(),
+            remaining_quota_columns!(),
             " FROM buckets WHERE bucket_id = $1"
         ),
         values![bucket.0],
@@ -267,23 +267,23 @@ pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
 
 /// Takes the bucket's shared lock for a publishing transaction. Until that ends, the bucket can't
 /// be deleted or its versioning changed.
-pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
-    let row = locks::fetch_under(tx, Lock::bucket(name).share(), by_name(name)).await?;
+pub(crate) async fn lock_shared(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
+    let row = locks::lock_and_fetch(tx, Lock::bucket(name).share(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
     tx.pin.check_bucket(bucket.id)?;
     Ok(bucket)
 }
 
-/// Like [`lock_for_publish`], by id. Returns `None` if the bucket no longer exists.
+/// Like [`lock_shared`], by id. Returns `None` if the bucket no longer exists.
 pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
-    let row = locks::fetch_under(tx, locks::share_bucket_of(bucket), by_id(bucket)).await?;
+    let row = locks::lock_and_fetch(tx, locks::share_bucket_by_id(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
 /// Takes the bucket's exclusive lock, to change a setting that writes depend on. No write can
 /// publish meanwhile.
 pub(crate) async fn lock_exclusive(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
-    let row = locks::fetch_under(tx, Lock::bucket(name).exclusive(), by_name(name)).await?;
+    let row = locks::lock_and_fetch(tx, Lock::bucket(name).exclusive(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
     tx.pin.check_bucket(bucket.id)?;
     Ok(bucket)
@@ -294,7 +294,8 @@ pub(crate) async fn lock_exclusive_by_id(
     tx: &mut Tx<'_>,
     bucket: BucketId,
 ) -> Result<Option<Bucket>> {
-    let row = locks::fetch_under(tx, locks::exclusive_bucket_of(bucket), by_id(bucket)).await?;
+    let row =
+        locks::lock_and_fetch(tx, locks::exclusive_bucket_by_id(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
@@ -305,7 +306,7 @@ pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Resul
         "SELECT bucket_id, notification FROM buckets WHERE name = $1",
         values![name],
     );
-    let row = locks::fetch_under(tx, Lock::bucket(name).exclusive(), numbers).await?;
+    let row = locks::lock_and_fetch(tx, Lock::bucket(name).exclusive(), numbers).await?;
     let row = row.ok_or(MetadataError::NoSuchBucket)?;
     let bucket = BucketId(row.signed(0)?);
     tx.pin.check_bucket(bucket)?;
@@ -332,14 +333,14 @@ pub(crate) fn read(row: &Row) -> Result<Bucket> {
         replication: row.optional_json(12)?.unwrap_or_default(),
         owner: reads::account_id(row, 13)?,
         mode: BucketMode::from_bits(row.optional_number(14)?),
-        account_room: RemainingQuota::default(),
+        account_remaining: RemainingQuota::default(),
     })
 }
 
 /// Parses a row from [`by_name`] or [`by_id`], including the account's remaining quota.
 pub(crate) fn read_for_write(row: &Row) -> Result<Bucket> {
     Ok(Bucket {
-        account_room: account::read_room(row, 15)?,
+        account_remaining: account::read_remaining_quota(row, 15)?,
         ..read(row)?
     })
 }

@@ -155,7 +155,7 @@ impl LifecycleDay {
 
 /// A version's state among the versions of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum LifecycleState {
     /// The current object.
     Current {
         /// Its Last-Modified.
@@ -167,7 +167,7 @@ pub enum Standing {
         written_ms: u64,
     },
     /// A current delete marker above other versions. No rule acts on it.
-    MarkerAbove,
+    MarkerOverVersions,
     /// A noncurrent version.
     Noncurrent {
         /// When its successor was written.
@@ -185,12 +185,12 @@ pub struct Subject<'s> {
     /// Its tags, or `None` if they are unknown, in which case any tag filter matches.
     pub tags: Option<&'s BTreeMap<String, String>>,
     /// Its state among the versions of its key.
-    pub standing: Standing,
+    pub state: LifecycleState,
 }
 
 /// The rules' current decision for a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict<'r> {
+pub enum Decision<'r> {
     /// The version expires now, by this rule.
     Now(&'r LifecycleRule),
     /// No action is due before this time.
@@ -203,17 +203,17 @@ pub enum Verdict<'r> {
 impl LifecycleRule {
     /// Returns when this rule expires a version, ignoring the required number of newer versions.
     fn due_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
-        let due_ms = match (subject.standing, self.expiration, self.noncurrent) {
-            (Standing::Current { written_ms }, Some(Expiration::Days(days)), _)
-            | (Standing::LoneMarker { written_ms }, Some(Expiration::Days(days)), _) => {
+        let due_ms = match (subject.state, self.expiration, self.noncurrent) {
+            (LifecycleState::Current { written_ms }, Some(Expiration::Days(days)), _)
+            | (LifecycleState::LoneMarker { written_ms }, Some(Expiration::Days(days)), _) => {
                 day.midnight_after(written_ms, days)
             }
-            (Standing::Current { .. }, Some(Expiration::AtMs(at_ms)), _)
-            | (Standing::LoneMarker { .. }, Some(Expiration::AtMs(at_ms)), _) => at_ms,
-            (Standing::LoneMarker { written_ms }, Some(Expiration::LoneMarker), _) => {
+            (LifecycleState::Current { .. }, Some(Expiration::AtMs(at_ms)), _)
+            | (LifecycleState::LoneMarker { .. }, Some(Expiration::AtMs(at_ms)), _) => at_ms,
+            (LifecycleState::LoneMarker { written_ms }, Some(Expiration::LoneMarker), _) => {
                 day.midnight_after(written_ms, 0)
             }
-            (Standing::Noncurrent { since_ms }, _, Some(noncurrent)) => {
+            (LifecycleState::Noncurrent { since_ms }, _, Some(noncurrent)) => {
                 day.midnight_after(since_ms, noncurrent.days)
             }
             _ => return None,
@@ -223,10 +223,10 @@ impl LifecycleRule {
         } else {
             due_ms
         };
-        self.filter.fits(subject).then_some(due_ms)
+        self.filter.matches_version(subject).then_some(due_ms)
     }
 
-    const fn looks_at_versions(&self) -> bool {
+    const fn applies_to_versions(&self) -> bool {
         self.expiration.is_some() || self.noncurrent.is_some() || !self.transitions.is_empty()
     }
 
@@ -240,12 +240,12 @@ impl Transition {
     /// Returns when the transition is due for a version that passes its rule's filter, ignoring the
     /// required number of newer versions.
     fn due_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
-        let due_ms = match (subject.standing, self.time) {
-            (Standing::Current { written_ms }, TransitionTime::Days(days)) => {
+        let due_ms = match (subject.state, self.time) {
+            (LifecycleState::Current { written_ms }, TransitionTime::Days(days)) => {
                 day.midnight_after(written_ms, days)
             }
-            (Standing::Current { .. }, TransitionTime::AtMs(at_ms)) => at_ms,
-            (Standing::Noncurrent { since_ms }, TransitionTime::Noncurrent { days, .. }) => {
+            (LifecycleState::Current { .. }, TransitionTime::AtMs(at_ms)) => at_ms,
+            (LifecycleState::Noncurrent { since_ms }, TransitionTime::Noncurrent { days, .. }) => {
                 day.midnight_after(since_ms, days)
             }
             _ => return None,
@@ -262,18 +262,18 @@ impl Transition {
 }
 
 impl LifecycleFilter {
-    fn fits(&self, subject: &Subject<'_>) -> bool {
-        self.fits_key(subject.key)
+    fn matches_version(&self, subject: &Subject<'_>) -> bool {
+        self.matches_key(subject.key)
             && self.larger_than.is_none_or(|size| subject.size > size)
             && self.smaller_than.is_none_or(|size| subject.size < size)
-            && subject.tags.is_none_or(|tags| self.fits_tags(tags))
+            && subject.tags.is_none_or(|tags| self.matches_tags(tags))
     }
 
-    fn fits_key(&self, key: &[u8]) -> bool {
+    fn matches_key(&self, key: &[u8]) -> bool {
         key.starts_with(self.prefix.as_bytes())
     }
 
-    fn fits_tags(&self, tags: &BTreeMap<String, String>) -> bool {
+    fn matches_tags(&self, tags: &BTreeMap<String, String>) -> bool {
         self.tags
             .iter()
             .all(|(key, value)| tags.get(key) == Some(value))
@@ -282,7 +282,7 @@ impl LifecycleFilter {
 
 impl LifecycleRules {
     /// Returns a version's due time: the earliest time at which a rule may act on it.
-    pub fn look_at_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
+    pub fn next_check_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
         let expirations = self.0.iter().filter_map(|rule| rule.due_ms(subject, day));
         let transitions = self.transitions(subject, day);
         expirations
@@ -298,8 +298,8 @@ impl LifecycleRules {
         newer: u32,
         day: LifecycleDay,
         now_ms: u64,
-    ) -> Verdict<'_> {
-        let is_noncurrent = matches!(subject.standing, Standing::Noncurrent { .. });
+    ) -> Decision<'_> {
+        let is_noncurrent = matches!(subject.state, LifecycleState::Noncurrent { .. });
         let transitions = self.transitions(subject, day).into_iter();
         let mut not_before = transitions.map(|due| due.0).find(|due_ms| *due_ms > now_ms);
         for rule in &self.0 {
@@ -308,14 +308,14 @@ impl LifecycleRules {
                     not_before = Some(not_before.map_or(due_ms, |earliest| earliest.min(due_ms)));
                 }
                 Some(_) if !is_noncurrent || newer >= rule.keep_newer() => {
-                    return Verdict::Now(rule);
+                    return Decision::Now(rule);
                 }
                 // The rule does not apply, or the key has too few newer versions. In the second
                 // case, the write that adds the last missing version sets a new due time.
                 Some(_) | None => {}
             }
         }
-        not_before.map_or(Verdict::Never, Verdict::NotBefore)
+        not_before.map_or(Decision::Never, Decision::NotBefore)
     }
 
     /// Returns the storage class that a version of `class` should have by now, if it differs from
@@ -348,7 +348,7 @@ impl LifecycleRules {
         let mut dated: Vec<_> = self
             .0
             .iter()
-            .filter(|rule| !rule.transitions.is_empty() && rule.filter.fits(subject))
+            .filter(|rule| !rule.transitions.is_empty() && rule.filter.matches_version(subject))
             .flat_map(|rule| &rule.transitions)
             .filter_map(|transition| Some((transition.due_ms(subject, day)?, transition)))
             .collect();
@@ -357,7 +357,7 @@ impl LifecycleRules {
     }
 
     /// Returns when an object expires if it stays current, and by which rule.
-    pub fn expiry_of(
+    pub fn expiry_time(
         &self,
         subject: &Subject<'_>,
         day: LifecycleDay,
@@ -367,7 +367,7 @@ impl LifecycleRules {
     }
 
     /// Returns when an upload is aborted if it stays open, and by which rule.
-    pub fn abort_of(
+    pub fn upload_abort_time(
         &self,
         key: &[u8],
         begun_ms: u64,
@@ -377,17 +377,17 @@ impl LifecycleRules {
             |rule: &'_ LifecycleRule| Some(day.midnight_after(begun_ms, rule.abort_upload_days?));
         self.0
             .iter()
-            .filter(|rule| rule.filter.fits_key(key))
+            .filter(|rule| rule.filter.matches_key(key))
             .filter_map(|rule| Some((due(rule)?, rule)))
             .min_by_key(|due| due.0)
     }
 
     /// Returns the distinct numbers of newer noncurrent versions that the rules for this key
     /// require.
-    pub fn kept_newer(&self, key: &[u8]) -> BTreeSet<u32> {
+    pub fn keep_newer_counts(&self, key: &[u8]) -> BTreeSet<u32> {
         self.0
             .iter()
-            .filter(|rule| rule.filter.fits_key(key))
+            .filter(|rule| rule.filter.matches_key(key))
             .flat_map(|rule| {
                 let transitions = rule.transitions.iter().map(Transition::keep_newer);
                 transitions.chain([rule.keep_newer()])
@@ -397,8 +397,8 @@ impl LifecycleRules {
     }
 
     /// Returns whether any rule applies to versions, and not only to uploads.
-    pub fn look_at_versions(&self) -> bool {
-        self.0.iter().any(LifecycleRule::looks_at_versions)
+    pub fn apply_to_versions(&self) -> bool {
+        self.0.iter().any(LifecycleRule::applies_to_versions)
     }
 
     /// Whether any rule aborts uploads.
@@ -408,7 +408,7 @@ impl LifecycleRules {
 
     /// Returns the common prefix of all keys to whose versions a rule may apply.
     pub fn common_prefix(&self) -> &str {
-        let about = self.0.iter().filter(|rule| rule.looks_at_versions());
+        let about = self.0.iter().filter(|rule| rule.applies_to_versions());
         let mut prefixes = about.map(|rule| rule.filter.prefix.as_str());
         let first = prefixes.next().unwrap_or_default();
         prefixes.fold(first, |common, prefix| {
@@ -422,7 +422,7 @@ impl LifecycleRules {
     }
 
     /// Returns whether any rule filters on tags.
-    pub fn look_at_tags(&self) -> bool {
+    pub fn filter_on_tags(&self) -> bool {
         self.0.iter().any(|rule| !rule.filter.tags.is_empty())
     }
 }

@@ -16,7 +16,7 @@ mod reservations;
 use holdfast_metadata_macros::{command, query};
 
 pub(crate) use self::reservations::{Ledger, Reservations};
-use self::reservations::{Needed, sum};
+use self::reservations::{QuotaDemand, sum};
 use super::queries;
 use crate::error::{MetadataError, Result};
 use crate::identity::AUDIT_LOG_SETTING;
@@ -78,24 +78,24 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
     if is_unlimited(bucket) || more == Usage::default() {
         return Ok(());
     }
-    let alone = Needed::alone(more);
+    let single_write = QuotaDemand::single_write(more);
     let Some(reservations) = tx.reservations.clone() else {
-        return check_room(tx, bucket, alone).await;
+        return check_unless_exempt(tx, bucket, single_write).await;
     };
     let reservation = reservations.reserve(bucket, more, tx.member().is_some());
     if tx.member().is_some() {
-        return check_room(tx, bucket, reservations.needed(&reservation).0).await;
+        return check_unless_exempt(tx, bucket, reservations.needed(&reservation).0).await;
     }
     // Reservations are the uncommitted writes of this process's other transactions, and those may
     // still roll back. So a write that would fit without them is not refused. It waits until one is
     // released, and checks again.
     loop {
         let (needed, released) = reservations.needed(&reservation);
-        match check_room(tx, bucket, needed).await {
-            Err(MetadataError::OverQuota(_)) if needed != alone => {}
+        match check_unless_exempt(tx, bucket, needed).await {
+            Err(MetadataError::OverQuota(_)) if needed != single_write => {}
             result => return result,
         }
-        check_room(tx, bucket, alone).await?;
+        check_unless_exempt(tx, bucket, single_write).await?;
         if !reservation.may_wait {
             return Ok(());
         }
@@ -105,12 +105,12 @@ pub(crate) async fn check(tx: &mut Tx<'_>, bucket: &Bucket, growth: Growth) -> R
 
 /// Whether neither the bucket nor its account has a quota.
 pub(crate) fn is_unlimited(bucket: &Bucket) -> bool {
-    bucket.quota.is_none() && bucket.account_room == RemainingQuota::default()
+    bucket.quota.is_none() && bucket.account_remaining == RemainingQuota::default()
 }
 
 /// Fails if `needed` exceeds the bucket's or the account's quota. The audit log's bucket is exempt,
 /// because filling the account or lowering a quota must not stop the log.
-async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
+async fn check_unless_exempt(tx: &mut Tx<'_>, bucket: &Bucket, needed: QuotaDemand) -> Result<()> {
     match check_quotas(tx, bucket, needed).await {
         Err(over @ MetadataError::OverQuota(_)) => {
             let mark = queries::bucket_setting(tx, bucket.id, AUDIT_LOG_SETTING).await?;
@@ -120,19 +120,19 @@ async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<
     }
 }
 
-async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
+async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: QuotaDemand) -> Result<()> {
     if !bucket.quota.is_none() {
-        let used = bucket_stored(tx, bucket.id).await?;
+        let used = bucket_quota_usage(tx, bucket.id).await?;
         if let Some(over) = bucket.quota.exceeded_by("bucket", used, needed.in_bucket) {
             return Err(MetadataError::OverQuota(over));
         }
     }
-    // `account_room` is the account's remaining quota when the bucket's row was read. A transaction
+    // `account_remaining` is the account's remaining quota when the bucket's row was read. A transaction
     // that has committed since is missing from that value, and has released its reservation. So add
     // what was released meanwhile. If the write then doesn't fit, read the totals again.
-    let released = tx.reservations.as_ref().map(|it| it.released_meanwhile());
+    let released = tx.reservations.as_ref().map(|it| it.released_since_start());
     if bucket
-        .account_room
+        .account_remaining
         .fits(sum(needed.in_account, released.unwrap_or_default()))
     {
         return Ok(());
@@ -143,7 +143,7 @@ async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Resul
 /// Returns the usage that counts against a bucket's quota: the number of versions, and the
 /// bytes of the versions and of the parts of open uploads.
 #[query]
-pub async fn bucket_stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
+pub async fn bucket_quota_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
         .fetch_one(
             "SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT), \
@@ -168,7 +168,7 @@ pub async fn bucket_stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
 /// `NoSuchBucket`.
 #[command]
 pub async fn set_quota(tx: &mut Tx<'_>, bucket: &str, quota: Quota) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::bucket(bucket).exclusive()])
+    tx.run_sequentially(&[Lock::bucket(bucket).exclusive()])
         .await?;
     let changed = tx
         .execute(

@@ -26,7 +26,7 @@ impl Apply for SetBucketSetting {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let bucket = commands::lock_for_publish(tx, &self.bucket).await?;
+        let bucket = commands::lock_shared(tx, &self.bucket).await?;
         match &self.value {
             Some(value) => {
                 tx.execute(

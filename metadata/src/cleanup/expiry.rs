@@ -9,7 +9,7 @@ use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::buckets;
-use crate::command::{COMPLETED_UPLOAD_KEPT, OUTCOME_KEPT, UPLOAD_EXPIRY};
+use crate::command::{COMPLETED_UPLOAD_RETENTION, OUTCOME_RETENTION, UPLOAD_EXPIRY};
 use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
@@ -22,7 +22,7 @@ use crate::uploads::release;
 
 /// Maximum number of uploads aborted in one call, because the sizes of all their parts must be
 /// summed.
-const ABORTED_AT_ONCE: usize = 16;
+const MAX_ABORTS_PER_CALL: usize = 16;
 
 /// Aborts abandoned uploads, releases the rows left by ended uploads and removed objects, and
 /// deletes the records of uploads that ended long ago.
@@ -37,7 +37,7 @@ impl Apply for ExpireUploads {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
         let now_ms = tx.trusted_ms();
         let before_ms = now_ms.saturating_sub(UPLOAD_EXPIRY.as_millis() as u64);
-        let old = self.lock_old(tx, before_ms).await?;
+        let old = self.lock_idle_uploads(tx, before_ms).await?;
         let mut abandoned = Vec::new();
         for upload in &old {
             let active_ms = last_active_ms(tx, upload).await?;
@@ -53,7 +53,7 @@ impl Apply for ExpireUploads {
         }
         let row_budget = release::release_each(tx, &abandoned, ROWS_AT_ONCE).await?;
         let released = release::step(tx, row_budget).await?;
-        let ended_before = now_ms.saturating_sub(COMPLETED_UPLOAD_KEPT.as_millis() as u64);
+        let ended_before = now_ms.saturating_sub(COMPLETED_UPLOAD_RETENTION.as_millis() as u64);
         let mut forgotten = 0;
         for state in ["completed", "aborted"] {
             forgotten += groups::table::forget(tx, state, ended_before, self.limit).await?;
@@ -81,8 +81,8 @@ macro_rules! old {
 
 impl ExpireUploads {
     /// Locks the next uploads that may be abandoned.
-    async fn lock_old(&self, tx: &mut Tx<'_>, before_ms: u64) -> Result<Vec<Uuid>> {
-        let values = values![before_ms, self.limit.min(ABORTED_AT_ONCE)];
+    async fn lock_idle_uploads(&self, tx: &mut Tx<'_>, before_ms: u64) -> Result<Vec<Uuid>> {
+        let values = values![before_ms, self.limit.min(MAX_ABORTS_PER_CALL)];
         let found = ids(&tx.fetch(old!(), values).await?)?;
         if found.is_empty() || tx.dialect() == Dialect::Sqlite {
             return Ok(found);
@@ -90,10 +90,10 @@ impl ExpireUploads {
         // Other transactions may have ended some of these uploads, or may be adding a part.
         let mut reads = Reads::new();
         reads.extend(found.iter().map(locks::exclusive_upload));
-        let still_old = reads.add(Statement::new(concat!(old!(), " FOR UPDATE"), values));
-        let mut still_old = ids(&tx.fetch_batch(&reads).await?.take(still_old))?;
-        still_old.retain(|upload| found.contains(upload));
-        Ok(still_old)
+        let still_idle = reads.add(Statement::new(concat!(old!(), " FOR UPDATE"), values));
+        let mut still_idle = ids(&tx.fetch_batch(&reads).await?.take(still_idle))?;
+        still_idle.retain(|upload| found.contains(upload));
+        Ok(still_idle)
     }
 }
 
@@ -126,7 +126,7 @@ fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {
 pub async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let before = tx
         .trusted_ms()
-        .saturating_sub(OUTCOME_KEPT.as_millis() as u64);
+        .saturating_sub(OUTCOME_RETENTION.as_millis() as u64);
     let outcomes = tx
         .execute(
             "DELETE FROM outcomes WHERE op_id IN (SELECT op_id FROM outcomes \

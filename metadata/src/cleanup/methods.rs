@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::queries;
 use crate::buckets::quota::fold::fold_usage;
 use crate::cleanup::expiry::ExpireUploads;
-use crate::cleanup::sweep::{BeginSweeps, BegunSweep};
+use crate::cleanup::sweep::{BeginSweeps, PackedSweepOutcome};
 use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
@@ -128,9 +128,9 @@ impl Metadata {
         let mut outcomes = BTreeMap::new();
         for (blob, begun) in self.run(begin).await? {
             let outcome = match begun {
-                BegunSweep::Referenced => SweepOutcome::Referenced,
-                BegunSweep::Unknown => SweepOutcome::Unknown,
-                BegunSweep::Dead(packed) => {
+                PackedSweepOutcome::Referenced => SweepOutcome::Referenced,
+                PackedSweepOutcome::Unknown => SweepOutcome::Unknown,
+                PackedSweepOutcome::Dead(packed) => {
                     let unpack = |numbers: &DriveNumbers| {
                         packed
                             .iter()

@@ -203,10 +203,10 @@ fn read_change(row: &Row) -> Result<Change> {
         bucket: BucketId(row.signed(2)?),
         key: row.bytes(3)?,
         sequence: row.number(4)?,
-        kind: named(row.str(5)?, "a change", ChangeKind::parse)?,
+        kind: parse_column(row.str(5)?, "a change", ChangeKind::parse)?,
         event: match storage_class {
             Some(_) => ChangeEvent::Transition,
-            None => named(row.str(6)?, "a change's event", ChangeEvent::parse)?,
+            None => parse_column(row.str(6)?, "a change's event", ChangeEvent::parse)?,
         },
         storage_class,
         version_id: VersionId(row.text(7)?),
@@ -220,6 +220,6 @@ fn read_change(row: &Row) -> Result<Change> {
     })
 }
 
-fn named<T>(text: &str, column: &str, parse: fn(&str) -> Option<T>) -> Result<T> {
+fn parse_column<T>(text: &str, column: &str, parse: fn(&str) -> Option<T>) -> Result<T> {
     parse(text).ok_or_else(|| MetadataError::Corrupt(format!("{column} is `{text}`")))
 }

@@ -36,7 +36,7 @@ use crate::sql::{Column, ListSql, Reads, Row, Tx, list, values};
 
 /// See [`crate::command::SweepOutcome`].
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum BegunSweep {
+pub(crate) enum PackedSweepOutcome {
     Dead(Vec<PackedPlacement>),
     Referenced,
     Unknown,
@@ -55,7 +55,7 @@ pub(crate) struct BeginSweeps {
 
 #[boxed]
 impl Apply for BeginSweeps {
-    type Outcome = BTreeMap<BlobId, BegunSweep>;
+    type Outcome = BTreeMap<BlobId, PackedSweepOutcome>;
 
     const MAY_CHANGE_SETTINGS: bool = false;
 
@@ -63,7 +63,7 @@ impl Apply for BeginSweeps {
         let locked = self.lock(tx).await?;
         let unreferenced = unreferenced(tx, &locked.live).await?;
         let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
-        let (dying, overdue) = self.all_due(tx, &unreferenced, due_ms).await?;
+        let (dying, overdue) = self.due_and_overdue(tx, &unreferenced, due_ms).await?;
         // Delete the due garbage rows of the blobs that stay live. Removing such a blob's last
         // reference adds a new row.
         let mut dropped = locked.garbage;
@@ -93,12 +93,23 @@ impl Apply for BeginSweeps {
         }
         let placed = batch.add(PLACEMENTS.with(tx, values![&dead_list, self.region.as_str()]));
 
-        let mut outcomes =
-            BTreeMap::from_iter(self.blobs.iter().map(|it| (*it, BegunSweep::Unknown)));
-        outcomes.extend(locked.live.iter().map(|it| (*it, BegunSweep::Referenced)));
-        outcomes.extend(dead.iter().map(|it| (*it, BegunSweep::Dead(Vec::new()))));
+        let mut outcomes = BTreeMap::from_iter(
+            self.blobs
+                .iter()
+                .map(|it| (*it, PackedSweepOutcome::Unknown)),
+        );
+        outcomes.extend(
+            locked
+                .live
+                .iter()
+                .map(|it| (*it, PackedSweepOutcome::Referenced)),
+        );
+        outcomes.extend(
+            dead.iter()
+                .map(|it| (*it, PackedSweepOutcome::Dead(Vec::new()))),
+        );
         for row in tx.fetch_batch(&batch).await?.take(placed) {
-            if let Some(BegunSweep::Dead(packed)) = outcomes.get_mut(&row.blob(0)?) {
+            if let Some(PackedSweepOutcome::Dead(packed)) = outcomes.get_mut(&row.blob(0)?) {
                 packed.push(placements::read(&row, 1, &self.region)?);
             }
         }
@@ -109,21 +120,21 @@ impl Apply for BeginSweeps {
 type Blobs = BTreeSet<BlobId>;
 
 /// The blobs of a batch that have a row, as read under their locks.
-struct Locked {
+struct LockedBlobs {
     live: Blobs,
     dead: Blobs,
     garbage: Vec<GarbageRow>,
 }
 
 impl BeginSweeps {
-    async fn lock(&self, tx: &mut Tx<'_>) -> Result<Locked> {
+    async fn lock(&self, tx: &mut Tx<'_>) -> Result<LockedBlobs> {
         let (blobs, mut reads) = (listed(&self.blobs)?, Reads::new());
         reads.extend(locks::exclusive_blobs(&self.blobs));
         let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&blobs]));
         let garbage = reads.add(GARBAGE.with(tx, values![&blobs]));
         let mut rows = tx.fetch_batch(&reads).await?;
         let states = rows.take(states);
-        Ok(Locked {
+        Ok(LockedBlobs {
             live: in_state(&states, "live")?,
             dead: in_state(&states, "dead")?,
             garbage: read_garbage(&rows.take(garbage))?,
@@ -132,7 +143,12 @@ impl BeginSweeps {
 
     /// Returns the blobs that no read can need any more, and the blobs whose copy to a region is
     /// overdue.
-    async fn all_due(&self, tx: &mut Tx<'_>, blobs: &Blobs, due_ms: u64) -> Result<(Blobs, Blobs)> {
+    async fn due_and_overdue(
+        &self,
+        tx: &mut Tx<'_>,
+        blobs: &Blobs,
+        due_ms: u64,
+    ) -> Result<(Blobs, Blobs)> {
         if blobs.is_empty() {
             return Ok(Default::default());
         }
@@ -198,19 +214,19 @@ pub async fn finish_sweeps(tx: &mut Tx<'_>, blobs: BTreeSet<BlobId>) -> Result<(
     let (ids, region) = (listed(&blobs)?, &tx.region.clone());
     let mut reads = Reads::new();
     let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&ids]));
-    let indebted = reads.add(WITH_DEBTS.with(tx, values![&ids, region.as_str()]));
+    let with_debts = reads.add(WITH_DEBTS.with(tx, values![&ids, region.as_str()]));
     let mut rows = tx.fetch_batch(&reads).await?;
-    let (states, indebted) = (rows.take(states), read_blobs(&rows.take(indebted))?);
+    let (states, with_debts) = (rows.take(states), read_blobs(&rows.take(with_debts))?);
     // Garbage rows of an id that has no blob row are removed too.
     let unknown = &blobs - &read_blobs(&states)?;
     let finished = &in_state(&states, "dead")? | &unknown;
     let (blobs, mut writes) = (listed(&finished)?, Vec::new());
-    for blob in indebted.intersection(&finished) {
+    for blob in with_debts.intersection(&finished) {
         writes.extend(debts::stale_removal(tx, blob, region));
     }
     writes.push(placements::DELETE_ALL.with(tx, values![&blobs, region.as_str()]));
-    writes.push(FORGET_GARBAGE.with(tx, values![&blobs]));
-    tx.fetch_in_turn(&writes).await
+    writes.push(DELETE_SWEPT_GARBAGE.with(tx, values![&blobs]));
+    tx.run_sequentially(&writes).await
 }
 
 fn listed(blobs: &Blobs) -> Result<String> {
@@ -268,7 +284,7 @@ static WITH_DEBTS: ListSql = ListSql::new(
 );
 
 /// Keeps a blob's garbage rows while another region still has its fragments.
-static FORGET_GARBAGE: ListSql = ListSql::new(
+static DELETE_SWEPT_GARBAGE: ListSql = ListSql::new(
     BLOB,
     "DELETE FROM garbage WHERE blob_id {IN_LIST} \
      AND (SELECT 1 FROM placements WHERE placements.blob_id = garbage.blob_id LIMIT 1) IS NULL",

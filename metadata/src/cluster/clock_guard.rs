@@ -297,10 +297,10 @@ impl State {
     fn evaluate(&mut self, now: ClockReading) -> Moment {
         let expected_ms = self.expected_ms(now);
         let latest_ms = expected_ms.saturating_add(self.uncounted_ms + TOLERANCE_MS);
-        let is_right = (expected_ms.saturating_sub(TOLERANCE_MS)..=latest_ms)
+        let is_plausible = (expected_ms.saturating_sub(TOLERANCE_MS)..=latest_ms)
             .contains(&now.shown_ms)
             && !self.is_still_jumped(now);
-        if is_right || mutant::active(Mutant::TrustAnyClock) {
+        if is_plausible || mutant::active(Mutant::TrustAnyClock) {
             let passed = now.steady_ms.saturating_sub(self.anchor.steady_ms);
             if self.doubt.is_some() || self.uncounted_ms > 0 || passed >= DAY_MS {
                 self.trust(now);

@@ -49,10 +49,13 @@ pub(crate) async fn announce(
     );
     let forget = Statement::new(
         "DELETE FROM processes WHERE seen_ms < $1 AND id <> $2",
-        values![now_ms.saturating_sub(FORGOTTEN_AFTER_MS), &process.id],
+        values![
+            now_ms.saturating_sub(SILENT_PROCESS_RETENTION_MS),
+            &process.id
+        ],
     );
     tx.execute_all(&[renew, forget]).await?;
-    let facts = wrapping_key::KeyFacts::read(tx).await?;
+    let facts = wrapping_key::KeyInventory::read(tx).await?;
     facts.note_unshared(tx).await?;
     Ok((facts.for_process(&process), facts.replacement().is_some()))
 }
@@ -97,4 +100,4 @@ pub async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
 }
 
 /// How long a silent process stays listed. A day lets an operator see which process died overnight.
-const FORGOTTEN_AFTER_MS: u64 = 24 * 3600 * 1000;
+const SILENT_PROCESS_RETENTION_MS: u64 = 24 * 3600 * 1000;

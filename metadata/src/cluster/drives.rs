@@ -70,7 +70,7 @@ impl Running {
 
 /// Totals of the fragments that placements assign to a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct PlacedOn {
+pub struct DriveFragmentTotals {
     /// Fragments of live blobs, of any generation.
     pub fragments: u64,
     /// Total size of those fragments.

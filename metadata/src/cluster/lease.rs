@@ -94,7 +94,7 @@ struct State {
 #[derive(Debug, Clone, Copy)]
 struct Held {
     generation: u64,
-    good_until: Instant,
+    valid_until: Instant,
 }
 
 impl Fence {
@@ -107,12 +107,12 @@ impl Fence {
         }))
     }
 
-    /// Creates a fence for a task that was posted under another process's lease. [`Self::is_good`]
+    /// Creates a fence for a task that was posted under another process's lease. [`Self::is_unexpired`]
     /// is always false for it, because this process can't tell when that lease expires.
     pub(crate) fn of_task(name: String, generation: u64, task: u64) -> Self {
         let held = Held {
             generation,
-            good_until: Instant::now(),
+            valid_until: Instant::now(),
         };
         Self(Arc::new(State {
             name,
@@ -130,27 +130,27 @@ impl Fence {
         &self.0.name
     }
 
-    /// Creates a fence for a lease that was acquired as `generation`. `good_until` is its earliest
+    /// Creates a fence for a lease that was acquired as `generation`. `valid_until` is its earliest
     /// possible expiry, measured from before the request was sent.
-    pub fn held(name: impl Into<String>, generation: u64, good_until: Instant) -> Self {
+    pub fn held(name: impl Into<String>, generation: u64, valid_until: Instant) -> Self {
         let fence = Self::new(name);
         *fence.lock() = Some(Held {
             generation,
-            good_until,
+            valid_until,
         });
         fence
     }
 
-    /// Records a renewal, after which the lease lasts at least until `good_until`. Has no effect on
+    /// Records a renewal, after which the lease lasts at least until `valid_until`. Has no effect on
     /// a released fence.
-    pub fn prolong(&self, good_until: Instant) {
+    pub fn extend_validity(&self, valid_until: Instant) {
         if let Some(held) = self.lock().as_mut() {
-            held.good_until = good_until;
+            held.valid_until = valid_until;
         }
     }
 
     /// Releases the fence, which rejects every command from now on.
-    pub fn let_go(&self) {
+    pub fn revoke(&self) {
         *self.lock() = None;
     }
 
@@ -163,9 +163,9 @@ impl Fence {
     /// query. An action that cannot be fenced, such as a message to another system, may begin only
     /// while this is true. A process that was frozen learns here immediately that its lease may
     /// have expired.
-    pub fn is_good(&self) -> bool {
+    pub fn is_unexpired(&self) -> bool {
         self.lock()
-            .is_some_and(|held| Instant::now() < held.good_until)
+            .is_some_and(|held| Instant::now() < held.valid_until)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Held>> {
@@ -186,14 +186,14 @@ mod tests {
         let fence = Fence::held("sweep", 3, Instant::now() + term);
         let other = fence.clone();
         tokio::time::advance(Duration::from_millis(19_999)).await;
-        assert_eq!((other.generation(), other.is_good()), (Some(3), true));
+        assert_eq!((other.generation(), other.is_unexpired()), (Some(3), true));
         // The lease may still be ours, but only the database can confirm that.
         tokio::time::advance(Duration::from_millis(1)).await;
-        assert_eq!((other.generation(), other.is_good()), (Some(3), false));
-        fence.prolong(Instant::now() + term);
-        assert!(other.is_good());
-        fence.let_go();
-        fence.prolong(Instant::now() + term);
-        assert_eq!((other.generation(), other.is_good()), (None, false));
+        assert_eq!((other.generation(), other.is_unexpired()), (Some(3), false));
+        fence.extend_validity(Instant::now() + term);
+        assert!(other.is_unexpired());
+        fence.revoke();
+        fence.extend_validity(Instant::now() + term);
+        assert_eq!((other.generation(), other.is_unexpired()), (None, false));
     }
 }

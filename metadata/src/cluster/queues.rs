@@ -20,7 +20,7 @@ use holdfast_types::Region;
 use self::floors::{Floors, Observation};
 pub use self::old_transaction::OldestTransaction;
 use self::time_floors::TimeFloors;
-use crate::command::{COMPLETED_UPLOAD_KEPT, UPLOAD_EXPIRY};
+use crate::command::{COMPLETED_UPLOAD_RETENTION, UPLOAD_EXPIRY};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Dialect, Row, Tx, values};
 
@@ -148,7 +148,7 @@ pub(crate) async fn pending(
 ) -> Result<(BTreeSet<Queue>, Option<Observation>)> {
     let (now_ms, trusted_ms) = (tx.now_ms(), tx.trusted_ms());
     let expired_ms =
-        trusted_ms.saturating_sub(UPLOAD_EXPIRY.min(COMPLETED_UPLOAD_KEPT).as_millis() as u64);
+        trusted_ms.saturating_sub(UPLOAD_EXPIRY.min(COMPLETED_UPLOAD_RETENTION).as_millis() as u64);
     let sql = tx.dialect().pick(ON_SQLITE.as_str(), ON_POSTGRES.as_str());
     let values = values![
         now_ms,

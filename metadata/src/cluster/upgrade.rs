@@ -5,7 +5,7 @@
 //! release refuses to open the store.
 
 use holdfast_metadata_macros::query;
-use holdfast_types::release::{OURS, at_least};
+use holdfast_types::release::{CURRENT_RELEASE, at_least};
 
 use super::queries;
 use crate::error::Result;
@@ -28,7 +28,7 @@ pub async fn oldest_release(tx: &mut Tx<'_>) -> Result<String> {
 /// this.
 #[query]
 pub async fn is_upgraded(tx: &mut Tx<'_>) -> Result<bool> {
-    Ok(at_least(&oldest_release(tx).await?, OURS))
+    Ok(at_least(&oldest_release(tx).await?, CURRENT_RELEASE))
 }
 
 /// Locks older releases out, unless one of their processes may still run. Returns whether they are
@@ -36,13 +36,13 @@ pub async fn is_upgraded(tx: &mut Tx<'_>) -> Result<bool> {
 pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
     // Processes register under this lock. So an older process that is starting is either seen here,
     // or registers afterwards. In that case a trigger on `processes` (schema 22) refuses it.
-    tx.fetch_in_turn(&[Lock::wrapping_key().exclusive()])
+    tx.run_sequentially(&[Lock::wrapping_key().exclusive()])
         .await?;
     if is_upgraded(tx).await? {
         return Ok(true);
     }
     let mut older = queries::processes(tx).await?;
-    older.retain(|heartbeat| !at_least(&heartbeat.process.version, OURS));
+    older.retain(|heartbeat| !at_least(&heartbeat.process.version, CURRENT_RELEASE));
     if older
         .iter()
         .any(|heartbeat| heartbeat.seen_ms_ago < SILENT_PROCESS_TIMEOUT_MS)
@@ -56,6 +56,6 @@ pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
         tx.execute(sql, values![&heartbeat.process.id]).await?;
     }
     let sql = "UPDATE meta SET value = $1 WHERE name = 'oldest_binary'";
-    tx.execute(sql, values![OURS]).await?;
+    tx.execute(sql, values![CURRENT_RELEASE]).await?;
     Ok(true)
 }

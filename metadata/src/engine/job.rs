@@ -53,7 +53,7 @@ impl Job {
         tx.assume(self.assumption.as_ref(), Purpose::Command);
         let allowed = match &self.term {
             Some(term) => Box::pin(term.hold(tx)).await,
-            None => self.requester.check_present(),
+            None => self.requester.check_connected(),
         };
         tx.pin = self.pin;
         let result = match allowed {
@@ -64,7 +64,7 @@ impl Job {
         // gateway, and written newer data since, which this command would overwrite. A disconnect
         // after this check is harmless: the command already holds its locks, so any retry is
         // ordered after it.
-        let result = result.and_then(|()| self.requester.check_present());
+        let result = result.and_then(|()| self.requester.check_connected());
         // Clear the pin, because other commands may run in the same transaction afterwards.
         tx.pin = AuthorizedTarget::default();
         result.inspect_err(|error| self.refuse(error.clone()))

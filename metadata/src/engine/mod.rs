@@ -32,7 +32,9 @@ use tokio_util::sync::CancellationToken;
 
 use self::database_clock::DatabaseClock;
 use self::job::Job;
-use self::postgres::{Leader, Pooled, PostgresEngine, Replica, Silence, Tries};
+use self::postgres::{
+    Leader, PooledConnection, PostgresEngine, Replica, RetryBudget, SilenceSignal,
+};
 use self::requester::Requester;
 use self::sole_server::{Sharing, SoleServer};
 use self::sqlite::SqliteEngine;
@@ -83,10 +85,10 @@ impl EngineContext {
             Arc::clone(&self.rules),
             self.region.clone(),
         )
-        .sampling(self.samples)
+        .with_sample_rule(self.samples)
         .in_regions(self.in_regions)
-        .by_clock(self.clock.is_set())
-        .trusting(trusted_ms)
+        .with_manual_clock(self.clock.is_set())
+        .with_trusted_ms(trusted_ms)
     }
 }
 
@@ -179,7 +181,7 @@ impl Engine {
     pub(crate) fn should_retry<'a>(
         &'a self,
         error: &'a MetadataError,
-        tries: &'a mut Tries,
+        tries: &'a mut RetryBudget,
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             match self {
@@ -244,9 +246,9 @@ impl Engine {
     }
 
     /// Starts the journal. This is supported only for the embedded database.
-    pub(crate) async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
+    pub(crate) async fn start_journal(&self, config: JournalConfig) -> Result<(), String> {
         match self {
-            Self::Sqlite(engine) => engine.keep_journal(config).await,
+            Self::Sqlite(engine) => engine.start_journal(config).await,
             Self::Postgres(_) => Err("PostgreSQL has its own standbys".to_owned()),
         }
     }
@@ -308,13 +310,13 @@ pub(crate) enum Snapshot {
     /// A snapshot of the embedded database.
     Sqlite(Transaction<'static, Sqlite>),
     /// A snapshot of the cluster's database.
-    Postgres(Pooled),
+    Postgres(PooledConnection),
 }
 
 /// A connection that a query borrows. It is returned when dropped.
 pub(crate) struct Reader {
     engine_context: EngineContext,
-    lent: Box<dyn BorrowedConnection>,
+    borrowed_connection: Box<dyn BorrowedConnection>,
     /// The timeout of the reader's queries, and the server that must stay usable for them.
     bounds: QueryLimits,
 }
@@ -323,7 +325,7 @@ pub(crate) struct Reader {
 #[derive(Clone)]
 pub(crate) enum QueryLimits {
     None,
-    Leader(Arc<Leader>, Arc<Silence>),
+    Leader(Arc<Leader>, Arc<SilenceSignal>),
     Replica(Arc<Replica>),
 }
 
@@ -349,7 +351,7 @@ impl QueryLimits {
             // The server itself cancels a statement after one `DEADLINE`.
             Self::Leader(leader, silent) => {
                 let deadline = Instant::now() + 2 * DEADLINE;
-                let lapse = leader.during_loan(silent, deadline, pending()).await;
+                let lapse = leader.run_unless_silent(silent, deadline, pending()).await;
                 lapse.map_err(Into::into)
             }
         }
@@ -371,20 +373,21 @@ impl BorrowedConnection for Embedded {
     }
 }
 
-impl BorrowedConnection for Pooled {
+impl BorrowedConnection for PooledConnection {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Postgres(self)
     }
 
     fn finish(self: Box<Self>) {
-        self.give_back();
+        self.return_to_pool();
     }
 }
 
 impl Reader {
     /// Returns the `Tx` through which a query sends its statements.
     pub(crate) fn tx(&mut self) -> Tx<'_> {
-        self.engine_context.tx(self.lent.connection())
+        self.engine_context
+            .tx(self.borrowed_connection.connection())
     }
 
     /// Like `tx`, for a request that was authorized with cached rights and settings. The query
@@ -409,7 +412,7 @@ impl Reader {
             )
         );
         if is_complete {
-            self.lent.finish();
+            self.borrowed_connection.finish();
         }
     }
 

@@ -69,12 +69,12 @@ pub(crate) use self::leader::Access;
 pub(super) use self::leader::Leader;
 pub(crate) use self::leader::hosts::Hosts;
 pub(crate) use self::local::LocalReads;
-pub(crate) use self::pool::Pooled;
-pub(super) use self::pool::loans::Silence;
+pub(crate) use self::pool::PooledConnection;
+pub(super) use self::pool::loans::SilenceSignal;
 pub(crate) use self::replica::Replica;
 
 /// Maximum number of attempts for a command that loses a deadlock, a race or its server.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 
 /// How long to keep trying to resolve the outcome of a lost COMMIT.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
@@ -86,7 +86,7 @@ const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 /// long. It exceeds the interval at which clients poll a lock file with conditional PUTs.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
 
-const RETRY_THRESHOLDS: Duration = Duration::from_secs(600);
+const VACUUM_THRESHOLDS_RETRY: Duration = Duration::from_secs(600);
 
 const CLOSED: &str = "the metadata is closed";
 
@@ -123,12 +123,12 @@ enum Attempt {
     /// Rolled back, for this reason.
     Failed(MetadataError),
     /// Rolled back by the database. The command is retried.
-    Again(MetadataError),
+    Conflicted(MetadataError),
     /// The connection or the server was lost before COMMIT was sent. The command is retried after a
     /// check for a new leader.
-    Moved(MetadataError),
+    Disconnected(MetadataError),
     /// Rolled back after a lock timeout. The command is retried until the deadline.
-    Blocked(MetadataError),
+    LockTimedOut(MetadataError),
     /// COMMIT was sent, and its outcome is unknown.
     Unknown,
 }
@@ -153,8 +153,8 @@ impl PostgresEngine {
         if let Some(clock) = &engine_context.database_clock {
             clock.note(sent_at, settings.now_ms());
         }
-        if let Some(trouble) = hosts.trouble(&settings, &found.options) {
-            return Err(OpenError::Unsafe(trouble));
+        if let Some(durability_problem) = hosts.durability_problem(&settings, &found.options) {
+            return Err(OpenError::Unsafe(durability_problem));
         }
         leader::asynchronous::refuse_new_store(&mut found.connection, hosts.failover()).await?;
         schema::migrate_postgres(&mut found.connection).await?;
@@ -346,7 +346,7 @@ impl PostgresEngine {
                     OpenError::NoLeader("the database connection was lost".to_owned())
                 }
                 Ok(Err(_)) => return Err(OpenError::NoLeader(CLOSED.to_owned())),
-                Err(_) => return Err(OpenError::NoLeader(late().to_string())),
+                Err(_) => return Err(OpenError::NoLeader(deadline_error().to_string())),
             };
             if began.elapsed() > sole_server::EXIT_TIMEOUT {
                 return Err(error);
@@ -375,11 +375,11 @@ impl PostgresEngine {
         Ok(self.lend(leader, connection))
     }
 
-    fn lend(&self, leader: Arc<Leader>, connection: Pooled) -> Reader {
+    fn lend(&self, leader: Arc<Leader>, connection: PooledConnection) -> Reader {
         Reader {
             engine_context: self.shared.engine_context.clone(),
             bounds: QueryLimits::Leader(leader, connection.silent()),
-            lent: Box::new(connection),
+            borrowed_connection: Box::new(connection),
         }
     }
 
@@ -390,12 +390,16 @@ impl PostgresEngine {
     }
 
     /// See [`super::Engine::should_retry`].
-    pub(super) async fn should_retry(&self, error: &MetadataError, tries: &mut Tries) -> bool {
+    pub(super) async fn should_retry(
+        &self,
+        error: &MetadataError,
+        tries: &mut RetryBudget,
+    ) -> bool {
         let leader_state = &self.shared.leader_state;
         let is_unavailable = matches!(error, MetadataError::Unavailable(_));
         let may_return =
             leader_state.waits_for_leader() && leader_state.refusal(Access::Reads).is_ok();
-        if !is_unavailable || !may_return || tries.are_spent() {
+        if !is_unavailable || !may_return || tries.is_exhausted_after_attempt() {
             return false;
         }
         leader_state.recheck(tries.deadline).await;
@@ -439,22 +443,22 @@ impl PostgresEngine {
 }
 
 /// The remaining attempts and the deadline for retrying a query that lost its server.
-pub(crate) struct Tries {
+pub(crate) struct RetryBudget {
     deadline: Instant,
     left: u32,
 }
 
-impl Default for Tries {
+impl Default for RetryBudget {
     fn default() -> Self {
         Self {
             deadline: Instant::now() + DEADLINE,
-            left: ATTEMPTS,
+            left: MAX_ATTEMPTS,
         }
     }
 }
 
-impl Tries {
-    fn are_spent(&mut self) -> bool {
+impl RetryBudget {
+    fn is_exhausted_after_attempt(&mut self) -> bool {
         self.left = self.left.saturating_sub(1);
         self.left == 0 || Instant::now() >= self.deadline
     }
@@ -462,8 +466,8 @@ impl Tries {
 
 impl Shared {
     /// Returns a connection to the current leader, for queries.
-    async fn connection(&self, requester: &Requester) -> Result<(Arc<Leader>, Pooled)> {
-        let mut tries = Tries::default();
+    async fn connection(&self, requester: &Requester) -> Result<(Arc<Leader>, PooledConnection)> {
+        let mut tries = RetryBudget::default();
         loop {
             let leader = self
                 .leader_state
@@ -474,7 +478,10 @@ impl Shared {
                 .await
             {
                 Ok(connection) => return Ok((leader, connection)),
-                Err(error) if !self.leader_state.waits_for_leader() || tries.are_spent() => {
+                Err(error)
+                    if !self.leader_state.waits_for_leader()
+                        || tries.is_exhausted_after_attempt() =>
+                {
                     return Err(error);
                 }
                 Err(_) => self.leader_state.recheck(tries.deadline).await,
@@ -488,7 +495,7 @@ impl Shared {
         access: Access,
         requester: &Requester,
         deadline: Instant,
-    ) -> Result<Pooled> {
+    ) -> Result<PooledConnection> {
         let connection = self
             .leader_state
             .connection(leader, access, requester, deadline)
@@ -501,13 +508,13 @@ impl Shared {
         Ok(connection)
     }
 
-    async fn snapshot(&self, requester: &Requester) -> Result<(Arc<Leader>, Pooled)> {
-        let mut tries = Tries::default();
+    async fn snapshot(&self, requester: &Requester) -> Result<(Arc<Leader>, PooledConnection)> {
+        let mut tries = RetryBudget::default();
         loop {
             let (leader, mut connection) = self.connection(requester).await?;
             let silent = connection.silent();
             let begun = leader
-                .during_loan(&silent, tries.deadline, connection.begin_snapshot())
+                .run_unless_silent(&silent, tries.deadline, connection.begin_snapshot())
                 .await;
             let error: MetadataError = match begun {
                 Ok(Ok(())) => return Ok((leader, connection)),
@@ -515,7 +522,7 @@ impl Shared {
                 Err(abort_cause) => abort_cause.into(),
             };
             drop(connection);
-            if tries.are_spent() {
+            if tries.is_exhausted_after_attempt() {
                 return Err(error);
             }
             self.leader_state.recheck(tries.deadline).await;
@@ -527,12 +534,12 @@ impl Shared {
     async fn run(self: Arc<Self>, mut job: Box<Job>) {
         let deadline = Instant::now() + DEADLINE;
         let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));
-        let turns = async { turns.await.unwrap_or_else(|_| Err(late())) };
-        let turns = match job.requester.while_present(turns).await {
+        let turns = async { turns.await.unwrap_or_else(|_| Err(deadline_error())) };
+        let turns = match job.requester.while_connected(turns).await {
             Ok(turns) => turns,
             Err(error) => return job.failed(error),
         };
-        job.exclude_queue_time(turns.iter().map(|it| it.moving_time).sum());
+        job.exclude_queue_time(turns.iter().map(|it| it.unstalled_wait).sum());
         let Some((mut job, first)) = self.attempt_in_set(job, deadline).await else {
             return;
         };
@@ -561,7 +568,7 @@ impl Shared {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let may_try = attempts < ATTEMPTS && Instant::now() < deadline;
+            let may_try = attempts < MAX_ATTEMPTS && Instant::now() < deadline;
             let attempt = match first.take() {
                 Some(attempt) => attempt,
                 None => self.attempt(job, deadline).await,
@@ -570,17 +577,20 @@ impl Shared {
                 Attempt::Done => return Some(Ok(())),
                 Attempt::Failed(error) => return Some(Err(error)),
                 // The jitter keeps the conflicting transactions from colliding again.
-                Attempt::Again(_) if may_try => sleep(jitter(attempts)).await,
-                Attempt::Moved(_) if may_try => self.leader_state.recheck(deadline).await,
-                Attempt::Blocked(_) if Instant::now() < deadline => attempts -= 1,
-                Attempt::Blocked(error) | Attempt::Moved(error @ MetadataError::Unavailable(_)) => {
+                Attempt::Conflicted(_) if may_try => sleep(jitter(attempts)).await,
+                Attempt::Disconnected(_) if may_try => self.leader_state.recheck(deadline).await,
+                Attempt::LockTimedOut(_) if Instant::now() < deadline => attempts -= 1,
+                Attempt::LockTimedOut(error)
+                | Attempt::Disconnected(error @ MetadataError::Unavailable(_)) => {
                     return Some(Err(error));
                 }
-                Attempt::Again(error) | Attempt::Moved(error) => {
+                Attempt::Conflicted(error) | Attempt::Disconnected(error) => {
                     return Some(Err(MetadataError::Unavailable(error.to_string())));
                 }
                 Attempt::Unknown => {
-                    return self.settle(job.op()?, job.requester.detached()).await;
+                    return self
+                        .resolve_commit(job.op()?, job.requester.detached())
+                        .await;
                 }
             }
         }
@@ -598,19 +608,19 @@ impl Shared {
         &self,
         requester: &Requester,
         deadline: Instant,
-    ) -> Result<(Arc<Leader>, Pooled), Attempt> {
-        let leader = requester.while_present(self.leader_state.leader(Access::Writes, deadline));
+    ) -> Result<(Arc<Leader>, PooledConnection), Attempt> {
+        let leader = requester.while_connected(self.leader_state.leader(Access::Writes, deadline));
         let leader = leader.await.map_err(Attempt::Failed)?;
         let acquired = self.acquire(&leader, Access::Writes, requester, deadline);
-        match requester.while_present(acquired).await {
+        match requester.while_connected(acquired).await {
             Ok(connection) => Ok((leader, connection)),
             Err(error @ MetadataError::Abandoned) => Err(Attempt::Failed(error)),
-            Err(error) => Err(Attempt::Moved(error)),
+            Err(error) => Err(Attempt::Disconnected(error)),
         }
     }
 
     /// Resolves the outcome of a commit over another connection.
-    async fn settle(&self, op: OpId, requester: Requester) -> Option<Result<()>> {
+    async fn resolve_commit(&self, op: OpId, requester: Requester) -> Option<Result<()>> {
         tracing::warn!(?op, "the outcome of a COMMIT is unknown: resolving it");
         let deadline = Instant::now() + RESOLVE_DEADLINE;
         while Instant::now() < deadline && !self.leader_state.is_cut_off() {
@@ -620,7 +630,7 @@ impl Shared {
                 resolving.committed();
             }
             match response.try_recv() {
-                Ok(Ok(Resolved::Happened)) => return Some(Ok(())),
+                Ok(Ok(Resolved::Committed)) => return Some(Ok(())),
                 Ok(Ok(Resolved::Never)) if mutant::active(Mutant::UnknownIsDone) => {
                     return Some(Ok(()));
                 }
@@ -641,7 +651,7 @@ impl Shared {
 /// Retries setting the vacuum thresholds of tables that were being vacuumed at startup.
 async fn set_thresholds_later(hosts: Arc<Hosts>) {
     loop {
-        sleep(RETRY_THRESHOLDS).await;
+        sleep(VACUUM_THRESHOLDS_RETRY).await;
         if let Ok(mut connection) = hosts.connect().await {
             match vacuum::set_thresholds(&mut connection).await {
                 Ok(true) => return,
@@ -664,7 +674,7 @@ fn sql_state(error: &sqlx::Error) -> Option<String> {
     Some(error.as_database_error()?.code()?.into_owned())
 }
 
-fn late() -> MetadataError {
+fn deadline_error() -> MetadataError {
     MetadataError::Unavailable(format!("no response within {} s", DEADLINE.as_secs()))
 }
 

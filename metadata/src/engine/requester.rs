@@ -62,7 +62,7 @@ impl Requester {
         }
     }
 
-    pub(super) fn check_present(&self) -> Result<()> {
+    pub(super) fn check_connected(&self) -> Result<()> {
         match self {
             Self::Request(request) if request.disconnected.is_cancelled() => {
                 Err(MetadataError::Abandoned)
@@ -72,7 +72,7 @@ impl Requester {
     }
 
     /// Awaits `wait` unless the client disconnects first.
-    pub(super) async fn while_present<T>(
+    pub(super) async fn while_connected<T>(
         &self,
         wait: impl Future<Output = Result<T>>,
     ) -> Result<T> {

@@ -149,7 +149,10 @@ impl Claim {
     }
 
     /// Releases the lock.
-    pub(super) async fn give_up(self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+    pub(super) async fn unlock_database(
+        self,
+        connection: &mut PgConnection,
+    ) -> Result<(), sqlx::Error> {
         let unlock = match self.sharing {
             Sharing::Exclusive => "SELECT pg_advisory_unlock($1)",
             Sharing::Shared => "SELECT pg_advisory_unlock_shared($1)",

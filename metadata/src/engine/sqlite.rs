@@ -40,7 +40,7 @@ use writer::{FreeSpace, Writer};
 
 /// Maximum number of images (complete copies of the database) that are read at once, for the
 /// journal and for backups.
-const IMAGES: u32 = 8;
+const MAX_IMAGE_READERS: u32 = 8;
 
 /// The size of the writer's page cache, which holds the inner pages of the indexes.
 const WRITER_CACHE_KIB: usize = 16 << 10;
@@ -59,7 +59,7 @@ pub(crate) struct SqliteEngine {
 pub(super) struct Files {
     path: PathBuf,
     readers: RwLock<Option<Pools>>,
-    trouble: Mutex<Option<String>>,
+    write_refusal: Mutex<Option<String>>,
     lock: Mutex<Option<File>>,
     pub(super) settings: SettingsCache,
 }
@@ -90,7 +90,7 @@ impl SqliteEngine {
         };
         let (files, connection, position) = match opened.await {
             Ok(opened) => opened,
-            Err(error) => return Err(OpenError::or_no_room(error, path).await),
+            Err(error) => return Err(OpenError::or_no_space(error, path).await),
         };
         files.open_readers();
         let low_space_message = reserve.is_released().then(|| free_space::full(path));
@@ -126,8 +126,8 @@ impl SqliteEngine {
         &self.files.settings
     }
 
-    /// See [`super::Engine::keep_journal`].
-    pub(super) async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
+    /// See [`super::Engine::start_journal`].
+    pub(super) async fn start_journal(&self, config: JournalConfig) -> Result<(), String> {
         let status = self
             .request(|reply| JournalRequest::Keep(config, reply))
             .await?;
@@ -201,7 +201,7 @@ impl SqliteEngine {
     fn lend(&self, connection: Embedded) -> Reader {
         Reader {
             engine_context: self.engine_context.clone(),
-            lent: Box::new(connection),
+            borrowed_connection: Box::new(connection),
             bounds: super::QueryLimits::None,
         }
     }
@@ -303,7 +303,7 @@ impl Files {
         Ok(Self {
             path: path.to_owned(),
             readers: RwLock::new(None),
-            trouble: Mutex::new(None),
+            write_refusal: Mutex::new(None),
             lock: Mutex::new(Some(lock)),
             settings: SettingsCache::default(),
         })
@@ -362,7 +362,7 @@ impl Files {
             return;
         }
         let images = SqlitePoolOptions::new()
-            .max_connections(IMAGES)
+            .max_connections(MAX_IMAGE_READERS)
             .acquire_timeout(DEADLINE)
             .test_before_acquire(false)
             .connect_lazy_with(self.options().pragma("query_only", "ON"));
@@ -400,8 +400,8 @@ impl Files {
     }
 
     /// Records why writes are refused. `None` means that writes are accepted.
-    pub(super) fn set_trouble(&self, trouble: Option<String>) {
-        *self.trouble.lock() = trouble;
+    pub(super) fn set_write_refusal(&self, write_refusal: Option<String>) {
+        *self.write_refusal.lock() = write_refusal;
     }
 
     /// See [`super::Engine::healthy`].
@@ -414,8 +414,8 @@ impl Files {
 
     /// See [`super::Engine::writable`].
     pub(super) fn writable(&self) -> Result<(), String> {
-        match &*self.trouble.lock() {
-            Some(trouble) => Err(trouble.clone()),
+        match &*self.write_refusal.lock() {
+            Some(write_refusal) => Err(write_refusal.clone()),
             None => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ use holdfast_macros::boxed;
 
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
-use crate::events::{ChangeConsumer, LogBounds, Trimmed};
+use crate::events::{ChangeConsumer, LogBounds, TrimOutcome};
 use crate::links::queue;
 use crate::model::ChangeCursor;
 use crate::sql::{Row, Tx, oldest_running, values};
@@ -52,21 +52,21 @@ struct LogRowAge {
 
 #[boxed]
 impl Apply for TrimChanges {
-    type Outcome = Trimmed;
+    type Outcome = TrimOutcome;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Trimmed> {
-        let passed = self.trim_passed(tx).await?;
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<TrimOutcome> {
+        let passed = self.trim_consumed(tx).await?;
         if passed >= self.limit as u64 {
-            return Ok(Trimmed {
+            return Ok(TrimOutcome {
                 passed,
-                ..Trimmed::default()
+                ..TrimOutcome::default()
             });
         }
-        let (forced, late) = self.trim_by_force(tx).await?;
+        let (forced, late) = self.trim_over_limit(tx).await?;
         if passed + forced > 0 {
-            forget_rules(tx).await?;
+            delete_unused_rules(tx).await?;
         }
-        Ok(Trimmed {
+        Ok(TrimOutcome {
             passed,
             forced,
             late,
@@ -75,7 +75,7 @@ impl Apply for TrimChanges {
 }
 
 impl TrimChanges {
-    async fn trim_passed(&self, tx: &mut Tx<'_>) -> Result<u64> {
+    async fn trim_consumed(&self, tx: &mut Tx<'_>) -> Result<u64> {
         // Find the lowest position that any consumer may still need. One statement reads both the
         // consumers and the oldest running transaction. So a consumer that registers afterwards
         // starts at or after this position.
@@ -109,7 +109,7 @@ impl TrimChanges {
     }
 
     /// Trims rows that exceed the log's size or age limit, even if consumers have not read them.
-    async fn trim_by_force(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
+    async fn trim_over_limit(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
         let newest = tx
             .fetch_one(
                 "SELECT change_number FROM changes WHERE transaction_id >= $1 \
@@ -133,12 +133,12 @@ impl TrimChanges {
         );
         let rows = tx.fetch(sql, values![self.limit, self.floor]).await?;
         let rows: Vec<LogRowAge> = rows.iter().map(read_row_age).collect::<Result<_, _>>()?;
-        let too_much =
+        let is_over_limit =
             |row: &&LogRowAge| row.cursor.number < keep_from || row.at_ms < keep_since_ms;
-        let Some(last) = rows.iter().take_while(too_much).last() else {
+        let Some(last) = rows.iter().take_while(is_over_limit).last() else {
             return Ok((0, Vec::new()));
         };
-        queue::feed_mirrors(tx, last.cursor, self.limit).await?;
+        queue::enqueue_mirror_changes(tx, last.cursor, self.limit).await?;
         let late = skip_consumers_to(tx, last.cursor).await?;
         let removed = tx
             .execute(
@@ -201,7 +201,7 @@ pub(crate) fn read_consumer(row: &Row) -> Result<ChangeConsumer> {
 }
 
 /// Deletes replaced notification rules that no current or future log row refers to.
-async fn forget_rules(tx: &mut Tx<'_>) -> Result<()> {
+async fn delete_unused_rules(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute(
         "DELETE FROM notifications WHERE until_transaction IS NOT NULL AND NOT EXISTS \
          (SELECT 1 FROM changes WHERE (changes.transaction_id, changes.change_number) < \

@@ -5,7 +5,7 @@ use holdfast_macros::boxed;
 use crate::error::Result;
 use crate::events::change_log::{AdvanceConsumer, TrimChanges};
 use crate::events::commands::SetNotifications;
-use crate::events::{LogBounds, NotificationRule, Trimmed};
+use crate::events::{LogBounds, NotificationRule, TrimOutcome};
 use crate::handle::Metadata;
 use crate::model::ChangeCursor;
 
@@ -40,7 +40,7 @@ impl Metadata {
     /// Records that a consumer has processed all changes up to `cursor`. Its position never moves
     /// back.
     #[boxed]
-    pub async fn pass_changes(&self, consumer: &str, cursor: ChangeCursor) -> Result<()> {
+    pub async fn advance_consumer(&self, consumer: &str, cursor: ChangeCursor) -> Result<()> {
         self.run(AdvanceConsumer {
             consumer: consumer.to_owned(),
             cursor,
@@ -51,7 +51,7 @@ impl Metadata {
     /// Removes about `limit` rows of the change log. A row is removed once every consumer has
     /// passed it, or when it is outside `bounds`, even if a consumer has not read it.
     #[boxed]
-    pub async fn trim_changes(&self, bounds: LogBounds, limit: usize) -> Result<Trimmed> {
+    pub async fn trim_changes(&self, bounds: LogBounds, limit: usize) -> Result<TrimOutcome> {
         let floor = self.queue_floors().changes;
         self.run(TrimChanges {
             bounds,

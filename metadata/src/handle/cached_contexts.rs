@@ -107,7 +107,7 @@ impl Metadata {
 
     /// Waits until no gateway starts a write with a context from before the command that was just
     /// committed.
-    pub(crate) async fn outlast_cached_contexts(&self) {
+    pub(crate) async fn wait_for_cached_contexts(&self) {
         if !self.inner.engine.is_embedded() {
             tokio::time::sleep(RECENT + CLOCK_MARGIN).await;
         }

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use holdfast_macros::boxed;
 
 use super::Metadata;
-use crate::engine::postgres::Tries;
+use crate::engine::postgres::RetryBudget;
 use crate::engine::{Extent, Reader};
 use crate::error::Result;
 
@@ -32,7 +32,7 @@ impl Metadata {
         attempt: &Attempt<'_>,
     ) -> Result<()> {
         let source = self.query_source();
-        let mut tries = Tries::default();
+        let mut tries = RetryBudget::default();
         loop {
             let reader = source.reader(isolation, extent).await?;
             let bounds = reader.bounds();

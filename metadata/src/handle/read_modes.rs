@@ -14,7 +14,7 @@ use holdfast_model::session::{LogPosition, SessionToken};
 use super::query::Isolation;
 use super::{Metadata, run_query};
 use crate::buckets;
-use crate::engine::postgres::{LocalReads, Replica, Tries};
+use crate::engine::postgres::{LocalReads, Replica, RetryBudget};
 use crate::engine::requester::Requester;
 use crate::engine::{Engine, Extent, Reader};
 use crate::error::{MetadataError, Result};
@@ -158,7 +158,7 @@ impl QuerySource<'_> {
         }
     }
 
-    pub(crate) async fn should_retry(self, error: &MetadataError, tries: &mut Tries) -> bool {
+    pub(crate) async fn should_retry(self, error: &MetadataError, tries: &mut RetryBudget) -> bool {
         match self {
             Self::Leader(engine, _) => engine.should_retry(error, tries).await,
             Self::Replica(_) => false,

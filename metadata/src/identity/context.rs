@@ -15,7 +15,7 @@ use holdfast_identity::{BucketAccess, Identity, ObjectOwnership, PublicAccessBlo
 use holdfast_sealing::SessionSalt;
 use uuid::Uuid;
 
-use super::access::backup_objects::TIMED_NAME;
+use super::access::backup_objects::DEFAULT_KEY_PREFIX;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Policy};
 use crate::sql::Row;
@@ -148,6 +148,6 @@ impl BucketContext {
     /// access keys.
     pub fn is_backup(&self, key: &[u8]) -> bool {
         self.holds_backups
-            && (key.starts_with(TIMED_NAME.as_bytes()) || self.backup_keys.contains(key))
+            && (key.starts_with(DEFAULT_KEY_PREFIX.as_bytes()) || self.backup_keys.contains(key))
     }
 }

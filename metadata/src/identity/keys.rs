@@ -147,7 +147,7 @@ pub async fn keys_of(
 pub(crate) async fn insert(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> Result<()> {
     insert_row(tx, key, secret).await?;
     // An earlier key with this name may have left sign-ins, links or a record of its last use.
-    super::console::credentials::end_of_key(tx, &key.access_key).await?;
+    super::console::credentials::revoke_for_key(tx, &key.access_key).await?;
     forget_use(tx, &key.access_key).await
 }
 
@@ -198,7 +198,7 @@ pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bo
     // End the key's sessions when it is disabled, and again when it is re-enabled. A request that
     // was in flight during the disabling may have created another session.
     if disabled || key.disabled {
-        sessions::end_of_key(tx, access_key).await?;
+        sessions::revoke_for_key(tx, access_key).await?;
     }
     insert_row(tx, &AccessKey { disabled, ..key }, &secret).await
 }
@@ -206,7 +206,7 @@ pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bo
 /// Deletes a key with its sessions, its rate limit and its last use.
 pub(crate) async fn delete(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     delete_row(tx, access_key).await?;
-    sessions::end_of_key(tx, access_key).await?;
+    sessions::revoke_for_key(tx, access_key).await?;
     forget_use(tx, access_key).await?;
     rate_limits::commands::remove(tx, RateLimited::Key, access_key).await
 }

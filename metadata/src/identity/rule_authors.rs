@@ -143,7 +143,7 @@ pub(super) enum Removal {
 
 /// Keeps the Denies of the user or role with this id, or of the members of that group, if they have
 /// saved a rule.
-pub(super) async fn keep_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal) -> Result<()> {
+pub(super) async fn save_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal) -> Result<()> {
     let sql = "WITH authors AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
                UNION ALL SELECT user_id FROM iam_members WHERE group_id = $1), \
                saved AS (SELECT bucket_id, plan AS rules FROM link_routes \
@@ -151,13 +151,13 @@ pub(super) async fn keep_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal)
                SELECT DISTINCT id, bucket_id FROM authors JOIN saved ON rules LIKE '%\"' || id || '\"%' \
                ORDER BY id, bucket_id";
     for row in tx.fetch(sql, values![holder]).await? {
-        keep_in_bucket(tx, &row.text(0)?, BucketId(row.signed(1)?), removal).await?;
+        save_denies_in_bucket(tx, &row.text(0)?, BucketId(row.signed(1)?), removal).await?;
     }
     Ok(())
 }
 
 /// Stores the Deny policies of the author `id` in one bucket's settings.
-async fn keep_in_bucket(
+async fn save_denies_in_bucket(
     tx: &mut Tx<'_>,
     id: &str,
     bucket: BucketId,
@@ -179,7 +179,7 @@ async fn keep_in_bucket(
     // it has policies, those earlier Denies were not in force, and the deletion must not revive
     // them.
     if (removal == Removal::Policies || !has_policy(tx, id).await?)
-        && let Some(earlier) = former(tx, bucket, id).await?
+        && let Some(earlier) = former_author(tx, bucket, id).await?
     {
         policies.extend(earlier.policies);
     }
@@ -189,13 +189,13 @@ async fn keep_in_bucket(
     let Some(row) = tx.fetch_one(sql, values![id]).await? else {
         return Ok(());
     };
-    let former = json(&FormerAuthor {
+    let former_author = json(&FormerAuthor {
         detail: row.text(0)?,
         policies,
     })?;
     let sql = "INSERT INTO bucket_settings (bucket_id, name, value) SELECT bucket_id, $2, $3 FROM buckets \
                WHERE bucket_id = $1 ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
-    tx.execute(sql, values![bucket.0, &setting(id), &former])
+    tx.execute(sql, values![bucket.0, &setting(id), &former_author])
         .await
         .map(drop)
 }
@@ -208,7 +208,11 @@ async fn has_policy(tx: &mut Tx<'_>, id: &str) -> Result<bool> {
     tx.exists(sql, values![id]).await
 }
 
-async fn former(tx: &mut Tx<'_>, bucket: BucketId, id: &str) -> Result<Option<FormerAuthor>> {
+async fn former_author(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    id: &str,
+) -> Result<Option<FormerAuthor>> {
     let stored = buckets::queries::bucket_setting(tx, bucket, &setting(id)).await?;
     let parsed = stored.map(|it| serde_json::from_str(&it)).transpose();
     parsed.map_err(|error| corrupt(id, &error))
@@ -234,7 +238,7 @@ pub(crate) async fn identity(
     if present.as_ref().is_some_and(|it| !it.policies.is_empty()) {
         return Ok(present);
     }
-    let Some(FormerAuthor { detail, policies }) = former(tx, bucket, id).await? else {
+    let Some(FormerAuthor { detail, policies }) = former_author(tx, bucket, id).await? else {
         return Ok(present);
     };
     let record = match author {

@@ -111,7 +111,7 @@ pub(crate) struct Secrets {
     pub(crate) are_fingerprints_slow: AtomicBool,
     /// When this process first requested a new full copy of the database in the journal, to replace
     /// the copy that has fast fingerprints.
-    pub(crate) image_wanted_ms: OnceLock<u64>,
+    pub(crate) image_requested_ms: OnceLock<u64>,
 }
 
 impl Secrets {
@@ -197,7 +197,7 @@ impl Secrets {
 
     async fn seal(&self, tx: &mut Tx<'_>, key: &AccessKey) -> Result<String> {
         let master = self.wrapping().map_err(SecretFault::NoMasterKey)?;
-        master_keys::commands::hold_key(tx, master.id().as_str()).await?;
+        master_keys::commands::lock_unretired_key(tx, master.id().as_str()).await?;
         Ok(master.seal_secret(&key.access_key, &key.secret_key))
     }
 

@@ -319,8 +319,8 @@ pub async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u
 
 /// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't
 /// become valid again if the key is re-enabled or created again.
-pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
-    credentials::end_of_key(tx, access_key).await?;
+pub(super) async fn revoke_for_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
+    credentials::revoke_for_key(tx, access_key).await?;
     // This also ends the sessions that were obtained with those sessions, because they have the
     // same `source`.
     let sql = "DELETE FROM iam_sessions WHERE source = $1";
@@ -328,7 +328,7 @@ pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> 
 }
 
 /// Ends the sessions of a role or provider that is deleted.
-pub(super) async fn end_of_entity(tx: &mut Tx<'_>, id: &str) -> Result<()> {
+pub(super) async fn revoke_for_entity(tx: &mut Tx<'_>, id: &str) -> Result<()> {
     let sql = "DELETE FROM iam_sessions WHERE holder_id = $1 OR provider_id = $1";
     end(tx, sql, values![id]).await.map(drop)
 }

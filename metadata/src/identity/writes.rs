@@ -61,7 +61,7 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
     | IamChange::RemoveMember { user_id: id, .. }
     | IamChange::DeleteGroup(id) = change
     {
-        rule_authors::keep_denies(tx, id, Removal::Policies).await?;
+        rule_authors::save_denies(tx, id, Removal::Policies).await?;
     }
     match change {
         IamChange::PutAccount(account) => put_account(tx, account).await,
@@ -82,11 +82,11 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
         IamChange::PutProvider(provider) => put_provider(tx, provider).await,
         IamChange::DeleteRole(id) => {
             delete_principal(tx, IamRole::KIND, id).await?;
-            sessions::end_of_entity(tx, id).await
+            sessions::revoke_for_entity(tx, id).await
         }
         IamChange::DeleteProvider(id) => {
             delete_entity(tx, OidcProvider::KIND, id).await?;
-            sessions::end_of_entity(tx, id).await
+            sessions::revoke_for_entity(tx, id).await
         }
         IamChange::PutPolicy(policy) => {
             let mut row = EntityRow::new(
@@ -324,7 +324,7 @@ async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result<()> {
 
 async fn delete_principal(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {
     former_names::release(tx, id, None).await?;
-    rule_authors::keep_denies(tx, id, Removal::Principal).await?;
+    rule_authors::save_denies(tx, id, Removal::Principal).await?;
     delete_entity(tx, kind, id).await
 }
 

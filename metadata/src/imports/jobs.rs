@@ -17,7 +17,7 @@ use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
 use crate::objects::heads;
-use crate::objects::versions::write::{self, Writing};
+use crate::objects::versions::write::{self, WriteTarget};
 use crate::objects::versions::{KeyChange, Kind, LockEdit};
 use crate::snapshots::{histories, safe_points};
 use crate::sql::{Row, Tx, values};
@@ -49,9 +49,9 @@ pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result
     if !imports(tx, Some(bucket.id)).await?.is_empty() {
         return Err(bucket.not_importable("already has an import"));
     }
-    safe_points::recover::refuse_if_kept(tx, bucket).await?;
+    safe_points::recover::refuse_if_loss_snapshot(tx, bucket).await?;
     let mut without_points = bucket.clone();
-    if !histories::is_used_by_user(tx, bucket.id).await? {
+    if !histories::has_user_history(tx, bucket.id).await? {
         without_points.mode.history = HistoryMode::Off;
     }
     without_points.check_allows(Capability::Import)?;
@@ -97,7 +97,7 @@ pub async fn start_import(
     safe_points::drop_unless_user_history(tx, bucket.id).await?;
     check_importable(tx, &bucket).await?;
     registry::hold(tx, link).await?;
-    let after_sequence = Some(raise_sequences(tx, bucket.id).await?);
+    let after_sequence = Some(reserve_low_sequences(tx, bucket.id).await?);
     // The revision is above that of any earlier import of the bucket.
     let (stored, revision) = (json(&job)?, tx.now_ms());
     let sql = "INSERT INTO imports (bucket_id, link, revision, job) VALUES ($1, $2, $3, $4)";
@@ -129,7 +129,7 @@ pub async fn start_import(
 /// above the boundary. No imported version exceeds it. Neither does any row that is already in the
 /// change log, such as the deletes that emptied the bucket, so the mirror can skip those. The
 /// caller holds the bucket's exclusive lock.
-async fn raise_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
+async fn reserve_low_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     let sql = "SELECT COALESCE(MAX(sequence), 0) FROM changes WHERE bucket_id = $1";
     let logged = tx.fetch_one(sql, values![bucket.0]).await?;
     let sequence = RESERVED_SEQUENCES.max(logged.map_or(Ok(0), |row| row.number(0))?);
@@ -218,7 +218,7 @@ pub async fn clean_up_import(tx: &mut Tx<'_>, import: &Import) -> Result<bool> {
                     until_ms: row.number(2)?.max(own.number(0)?),
                 };
                 let kind = Kind::SourceLock(&uid, LockEdit::Retention(Some(retention)));
-                KeyChange::apply(tx, Writing { bucket, key, head }, kind).await?;
+                KeyChange::apply(tx, WriteTarget { bucket, key, head }, kind).await?;
             }
         }
         let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";

@@ -30,6 +30,6 @@ pub(crate) mod seen;
 pub use at_finish::VersionDigest;
 pub use model::{
     Import, ImportJob, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, ReleaseSpace,
-    SourceFacts, Tally, VolumeFacts,
+    SourceInfo, Tally, VolumeInfo,
 };
 pub use seen::{RecordReason, SeenSetting, SeenSettings, SourceState, VersionState};

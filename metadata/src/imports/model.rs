@@ -65,16 +65,16 @@ pub struct ImportJob {
     pub total_bytes: u64,
     /// The running or last walk over the source.
     pub pass: Pass,
-    /// See [`SourceFacts`].
+    /// See [`SourceInfo`].
     #[serde(default)]
-    pub source: SourceFacts,
+    pub source: SourceInfo,
 }
 
 /// Facts about the source: which bucket it is, how it behaves, and whether its changes still apply
 /// here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SourceFacts {
+pub struct SourceInfo {
     /// The source's address at the last step.
     pub url: Option<String>,
     /// The bucket's name at the source, or `None` if it equals the local name.
@@ -105,10 +105,10 @@ pub struct SourceFacts {
     pub intact_until_ms: Option<u64>,
     /// Set if the source is the folders of a stopped MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub volume: Option<VolumeFacts>,
+    pub volume: Option<VolumeInfo>,
 }
 
-impl SourceFacts {
+impl SourceInfo {
     /// The entry in `skipped_settings` that waives the protection of KMS keys.
     pub const KMS: &str = "kms";
 
@@ -125,7 +125,7 @@ impl SourceFacts {
 /// The state of an import from MinIO's folders.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct VolumeFacts {
+pub struct VolumeInfo {
     /// A record of MinIO's activity on the volume when the last copy was requested. It changes if
     /// MinIO runs again.
     pub activity: String,
@@ -159,7 +159,7 @@ pub struct ReleaseSpace {
     pub freed_bytes: BTreeMap<String, u64>,
 }
 
-impl SourceFacts {
+impl SourceInfo {
     /// Converts a time of this store's clock to the source's clock. If the source's dates are whole
     /// seconds, the result is just before that second. A write at the source within the same second
     /// then counts as later. So an unclear order causes a conflict, and never the loss of a write.

@@ -193,7 +193,7 @@ pub async fn import_states(
 /// Returns those `keys` that have a local version or an override, and those `prefixes` that
 /// contain such a key.
 #[query]
-pub async fn import_touched(
+pub async fn locally_known_names(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     keys: &[&str],

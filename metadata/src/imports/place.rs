@@ -19,7 +19,7 @@ use crate::model::{
 use crate::objects::foreign::ImportPosition;
 use crate::objects::foreign::insert::Slot;
 use crate::objects::lookup::versions;
-use crate::objects::versions::write::{self, Existing, Writing};
+use crate::objects::versions::write::{self, ExistingVersion, WriteTarget};
 use crate::objects::versions::{KeyChange, Kind};
 use crate::sql::{Tx, values};
 
@@ -28,19 +28,19 @@ use crate::sql::{Tx, values};
 pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
 /// Number of sequences left free below a key's newest imported version, for its older versions,
 /// which arrive later.
-const GAP: u64 = 1 << 24;
+const SEQUENCE_GAP: u64 = 1 << 24;
 
 /// Chooses the sequence of an imported version, and whether it becomes current. Removes an outdated
 /// copy of the same version. Fails with `SourceChanged` if the key is no longer as the worker saw
 /// it.
 pub(crate) async fn find_slot(
     tx: &mut Tx<'_>,
-    writing: Writing<'_>,
+    target: WriteTarget<'_>,
     id: &VersionId,
     import_position: &ImportPosition,
-    current: Option<&Existing>,
+    current: Option<&ExistingVersion>,
 ) -> Result<Slot> {
-    let Writing { bucket, key, .. } = writing;
+    let WriteTarget { bucket, key, .. } = target;
     let is_overridden = overrides::exists(tx, bucket.id, key, &id.0).await?
         && !mutant::active(Mutant::ImportDeleted);
     if !bucket.mode.is_importing() || is_overridden {
@@ -53,7 +53,7 @@ pub(crate) async fn find_slot(
     }
     if current.is_none() && import_position.beneath.is_none() {
         return Ok(Slot::Current {
-            sequence: GAP,
+            sequence: SEQUENCE_GAP,
             replaced: None,
         });
     }
@@ -65,7 +65,7 @@ pub(crate) async fn find_slot(
         return Err(MetadataError::SourceChanged);
     }
     if let Some(outdated) = existing {
-        remove(tx, writing, outdated).await?;
+        remove(tx, target, outdated).await?;
     }
     let limit = match &import_position.beneath {
         Some(id) => {
@@ -84,7 +84,7 @@ pub(crate) async fn find_slot(
     let sequence = if import_position.beneath.is_some() {
         limit - 1
     } else {
-        floor + GAP
+        floor + SEQUENCE_GAP
     };
     if !(floor + 1..limit).contains(&sequence) {
         return Err(MetadataError::conflict(
@@ -118,33 +118,33 @@ pub(crate) async fn find_slot(
 /// objects would lack their protection for too long.
 pub(crate) async fn defer_compliance(
     tx: &mut Tx<'_>,
-    writing: &Writing<'_>,
+    target: &WriteTarget<'_>,
     uid: &Uuid,
     mut lock: LockState,
 ) -> Result<LockState> {
-    if !lock.is_empty() && writing.bucket.object_lock == BucketLock::Off {
+    if !lock.is_empty() && target.bucket.object_lock == BucketLock::Off {
         return Err(MetadataError::NoObjectLock);
     }
     if let Some(retention) = lock
         .retention
         .as_mut()
         .filter(|it| it.mode == RetentionMode::Compliance)
-        && !is_from_volume(tx, writing).await?
+        && !is_from_volume(tx, target).await?
     {
         retention.mode = RetentionMode::Governance;
         let sql =
             "INSERT INTO import_locks (bucket_id, key, uid, until_ms) VALUES ($1, $2, $3, $4)";
         tx.execute(
             sql,
-            values![writing.bucket.id.0, writing.key, uid, retention.until_ms],
+            values![target.bucket.id.0, target.key, uid, retention.until_ms],
         )
         .await?;
     }
     Ok(lock)
 }
 
-async fn is_from_volume(tx: &mut Tx<'_>, writing: &Writing<'_>) -> Result<bool> {
-    let imports = super::jobs::imports(tx, Some(writing.bucket.id)).await?;
+async fn is_from_volume(tx: &mut Tx<'_>, target: &WriteTarget<'_>) -> Result<bool> {
+    let imports = super::jobs::imports(tx, Some(target.bucket.id)).await?;
     Ok(imports.iter().any(|it| it.job.source.volume.is_some()))
 }
 
@@ -158,9 +158,13 @@ pub async fn has_deferred_lock(tx: &mut Tx<'_>, version: &Version) -> Result<boo
 
 /// Removes an outdated copy, ignoring its object lock. That lock came from the source, because a
 /// lock that a client sets locally creates an override.
-async fn remove(tx: &mut Tx<'_>, writing: Writing<'_>, mut outdated: Existing) -> Result<()> {
+async fn remove(
+    tx: &mut Tx<'_>,
+    target: WriteTarget<'_>,
+    mut outdated: ExistingVersion,
+) -> Result<()> {
     outdated.lock = Default::default();
-    KeyChange::apply(tx, writing, Kind::Retract(&outdated)).await
+    KeyChange::apply(tx, target, Kind::Retract(&outdated)).await
 }
 
 /// Removes an imported version that the source has deleted, unless a client has changed it here.
@@ -191,7 +195,7 @@ impl Apply for Retract {
             {
                 remove(
                     tx,
-                    Writing {
+                    WriteTarget {
                         bucket: &bucket,
                         key,
                         head,

@@ -29,7 +29,7 @@ use crate::objects::foreign::insert::Content;
 use crate::objects::foreign::{Arrival, Foreign, ImportPosition};
 use crate::objects::heads;
 use crate::objects::lookup::versions;
-use crate::objects::versions::write::{self, Writing};
+use crate::objects::versions::write::{self, WriteTarget};
 use crate::objects::versions::{Edit, KeyChange, Kind, LockEdit};
 use crate::regions::copying::table::Policies;
 use crate::sql::{Tx, values};
@@ -161,7 +161,7 @@ pub(super) const UPSERT: &str = "INSERT INTO import_seen (bucket_id, key, versio
 /// Updates an existing record to match a newly imported copy.
 pub(crate) async fn refresh(
     tx: &mut Tx<'_>,
-    writing: &Writing<'_>,
+    target: &WriteTarget<'_>,
     id: &VersionId,
     seen: &SourceState,
 ) -> Result<()> {
@@ -169,7 +169,7 @@ pub(crate) async fn refresh(
         "UPDATE import_seen SET seen = $4 WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
     tx.execute(
         sql,
-        values![writing.bucket.id.0, writing.key, &id.0, &json(seen)?],
+        values![target.bucket.id.0, target.key, &id.0, &json(seen)?],
     )
     .await
     .map(drop)
@@ -181,11 +181,11 @@ pub async fn record_import_seen(
     tx: &mut Tx<'_>,
     version: &Version,
     seen: SourceState,
-    sighting: RecordReason,
+    record_reason: RecordReason,
 ) -> Result<()> {
     let (bucket, key, id) = (version.bucket, &version.key, &version.version_id.0);
     lock_importing(tx, bucket).await?;
-    if sighting == RecordReason::Rejected {
+    if record_reason == RecordReason::Rejected {
         let at_ms = write::lock_key(tx, bucket, key).await?.last_modified_ms;
         let writes = [
             overrides::insert(bucket, key, id, at_ms),
@@ -193,7 +193,7 @@ pub async fn record_import_seen(
         ];
         tx.execute_all(&writes).await?;
     }
-    let sql = if sighting == RecordReason::First {
+    let sql = if record_reason == RecordReason::First {
         INSERT
     } else {
         UPSERT
@@ -207,7 +207,7 @@ pub async fn record_import_seen(
 ///
 /// Makes every later pass look for these keys, whether the source lists them or not.
 #[command(keeps_settings)]
-pub async fn name_import_keys(
+pub async fn add_unlisted_import_keys(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     keys: BTreeSet<String>,
@@ -250,18 +250,18 @@ impl Apply for Relabel {
             .filter(|it| it.lock == self.own.lock && it.attributes.tags == self.own.attributes.tags)
             .ok_or(MetadataError::SourceChanged)?;
         super::earlier_tags::remember(tx, &own, &self.at_source).await?;
-        let writing = Writing { bucket, key, head };
-        self.set_lock(tx, &writing).await?;
+        let target = WriteTarget { bucket, key, head };
+        self.set_lock(tx, &target).await?;
         let policies = Policies::fetch(tx).await?;
         let edit = Edit::SourceTags(&self.wanted.tags, &policies);
-        KeyChange::apply(tx, writing, Kind::Update(&own, edit)).await?;
+        KeyChange::apply(tx, target, Kind::Update(&own, edit)).await?;
         if own.is_current {
             self.notify_mirror(tx, bucket).await?;
         } else if !overrides::exists(tx, bucket.id, key, &own.version_id.0).await? {
             // For a noncurrent version that no client has changed, only update an existing record.
             // A new record would imply that clients have seen the version, and would end a conflict
             // without an operator's choice.
-            return refresh(tx, &writing, &own.version_id, &self.at_source).await;
+            return refresh(tx, &target, &own.version_id, &self.at_source).await;
         }
         tx.execute(
             UPSERT,
@@ -293,32 +293,32 @@ impl Relabel {
         .await
     }
 
-    async fn set_lock(&self, tx: &mut Tx<'_>, writing: &Writing<'_>) -> Result<()> {
+    async fn set_lock(&self, tx: &mut Tx<'_>, target: &WriteTarget<'_>) -> Result<()> {
         let (uid, before, wanted) = (
             &self.own.uid,
             SourceState::from(&self.own).lock,
             self.wanted.lock,
         );
-        if !wanted.is_empty() && writing.bucket.object_lock == BucketLock::Off {
+        if !wanted.is_empty() && target.bucket.object_lock == BucketLock::Off {
             return Err(MetadataError::NoObjectLock);
         }
         if wanted.legal_hold != before.legal_hold {
             let edit = LockEdit::LegalHold(wanted.legal_hold == Some(true));
-            KeyChange::apply(tx, *writing, Kind::SourceLock(uid, edit)).await?;
+            KeyChange::apply(tx, *target, Kind::SourceLock(uid, edit)).await?;
         }
-        let strict = |lock: LockState| {
+        let compliance_until_ms = |lock: LockState| {
             lock.retention
                 .filter(|it| it.mode == RetentionMode::Compliance)
                 .map(|it| it.until_ms)
         };
-        let retention = if strict(before) <= Some(tx.now_ms()) {
+        let retention = if compliance_until_ms(before) <= Some(tx.now_ms()) {
             let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
-            tx.execute(sql, values![writing.bucket.id.0, writing.key, uid])
+            tx.execute(sql, values![target.bucket.id.0, target.key, uid])
                 .await?;
-            place::defer_compliance(tx, writing, uid, wanted)
+            place::defer_compliance(tx, target, uid, wanted)
                 .await?
                 .retention
-        } else if strict(wanted) >= strict(before) {
+        } else if compliance_until_ms(wanted) >= compliance_until_ms(before) {
             wanted.retention
         } else {
             return Err(MetadataError::conflict(
@@ -326,7 +326,7 @@ impl Relabel {
             ));
         };
         let edit = LockEdit::Retention(retention);
-        KeyChange::apply(tx, *writing, Kind::SourceLock(uid, edit)).await
+        KeyChange::apply(tx, *target, Kind::SourceLock(uid, edit)).await
     }
 }
 

@@ -13,15 +13,15 @@ use crate::sql::{Column, ListSql, Tx, list, values};
 /// The column `compare_after` holds the comparison's cursor. In the first half it is a local key.
 /// In the second half it is this byte, which sorts after every key, followed by the cursor of the
 /// destination's listing.
-pub(super) const LISTING: &[u8] = &[0xff];
+pub(super) const LISTING_PREFIX: &[u8] = &[0xff];
 
 /// Returns the cursor at which a comparison continues to list the destination, once all local
 /// keys are queued. The cursor is empty at first.
 #[query]
 pub async fn destination_cursor(tx: &mut Tx<'_>, route: Uuid) -> Result<Option<Vec<u8>>> {
     let sql = "SELECT compare_after FROM link_routes WHERE route_id = $1 AND bucket_id IS NOT NULL AND compare_after >= $2";
-    let row = tx.fetch_one(sql, values![&route, LISTING]).await?;
-    row.map(|row| Ok(row.bytes(0)?.split_off(LISTING.len())))
+    let row = tx.fetch_one(sql, values![&route, LISTING_PREFIX]).await?;
+    row.map(|row| Ok(row.bytes(0)?.split_off(LISTING_PREFIX.len())))
         .transpose()
 }
 
@@ -42,7 +42,7 @@ pub async fn queue_extra_keys(
         "SELECT wanted FROM listed \
          WHERE (SELECT 1 FROM heads WHERE bucket_id = $2 AND key = wanted AND last_modified_ms >= $3) IS NULL",
     );
-    let stored = |cursor: &Vec<u8>| [LISTING, cursor].concat();
+    let stored = |cursor: &Vec<u8>| [LISTING_PREFIX, cursor].concat();
     let next = next.as_ref().map(stored).unwrap_or_default();
     let sql = "UPDATE link_routes SET compare_after = NULLIF($3, $4) WHERE route_id = $1 AND compare_after = $2 \
                AND bucket_id IS NOT NULL RETURNING bucket_id, plan";

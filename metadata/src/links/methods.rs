@@ -11,7 +11,7 @@ use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
-use crate::links::queue::{self, Feed};
+use crate::links::queue::{self, EnqueueChanges};
 use crate::links::registry::{self, put_link};
 use crate::links::routes::{self, Prune};
 use crate::links::{Link, LinkSettings};
@@ -41,8 +41,8 @@ impl Metadata {
     /// Reads the next rows of the change log, and queues their keys for replication. Returns
     /// whether more may follow.
     #[boxed]
-    pub async fn feed_routes(&self) -> Result<bool> {
-        Ok(run_query!(self.reader, queue::has_changes())? && self.run(Feed).await?)
+    pub async fn enqueue_route_changes(&self) -> Result<bool> {
+        Ok(run_query!(self.reader, queue::has_changes())? && self.run(EnqueueChanges).await?)
     }
 
     /// Deletes some rows of removed routes and old conflicts. Returns whether more may follow.

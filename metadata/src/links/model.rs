@@ -78,7 +78,7 @@ impl Version {
     /// The enabled rules whose filters match, whatever the version's date and origin.
     pub fn matching_rules<'p>(&self, plan: &'p RoutePlan) -> impl Iterator<Item = &'p LinkRule> {
         let has_kms = matches!(self.attributes.encryption, Some(Encryption::Kms(_)));
-        let rules = plan.selecting(&self.key, &self.attributes.tags);
+        let rules = plan.rules_matching(&self.key, &self.attributes.tags);
         rules.filter(move |it| !(has_kms && it.skips_kms))
     }
 

@@ -20,13 +20,13 @@ use crate::model::{BucketId, Version, Versioning};
 use crate::objects::foreign::Foreign;
 use crate::objects::foreign::insert::Slot;
 use crate::objects::lookup::versions;
-use crate::objects::versions::write::{self, Writing};
+use crate::objects::versions::write::{self, WriteTarget};
 use crate::objects::versions::{KeyChange, Kind};
 use crate::sql::{Tx, values};
 
 /// Number of sequences left free below each version that `move_up` moves. After a network partition
 /// many older replicas arrive, and they then fit in without further moves.
-const GAP: u64 = 1 << 12;
+const SEQUENCE_GAP: u64 = 1 << 12;
 /// How far in the future a replica may be dated. The key's next writes inherit its date, so a wrong
 /// clock must not move it far.
 const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
@@ -49,11 +49,12 @@ pub async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
             values![],
         )
         .await?;
-    let fixed: serde_json::Value = row.map(|row| row.json(0)).transpose()?.unwrap_or_default();
+    let cluster_settings: serde_json::Value =
+        row.map(|row| row.json(0)).transpose()?.unwrap_or_default();
     // Format the id as in the response header `x-amz-id-2`. Comparing the two shows whether a link
     // points back to this store.
-    let cluster =
-        serde_json::from_value::<ClusterId>(fixed["cluster"].clone()).map(|it| it.to_string());
+    let cluster = serde_json::from_value::<ClusterId>(cluster_settings["cluster"].clone())
+        .map(|it| it.to_string());
     Ok(cluster.unwrap_or_default())
 }
 
@@ -61,13 +62,13 @@ pub async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
 /// version. `own_origin` is the origin of this bucket.
 pub(crate) async fn find_slot(
     tx: &mut Tx<'_>,
-    writing: Writing<'_>,
+    target: WriteTarget<'_>,
     replica: &Foreign,
     origin: &str,
     own_origin: &str,
 ) -> Result<Slot> {
-    let (bucket, key, at_ms) = (writing.bucket.id, writing.key, replica.last_modified_ms);
-    check(tx, &writing, replica).await?;
+    let (bucket, key, at_ms) = (target.bucket.id, target.key, replica.last_modified_ms);
+    check(tx, &target, replica).await?;
     // The replica may be one of this bucket's own versions coming back. A null or imported version
     // was sent with its uid as the version id, so look for that uid too.
     if origin == own_origin
@@ -120,8 +121,8 @@ pub(crate) async fn find_slot(
         .await?;
     let mut sequence = floor + 1;
     if sequence == newer.sequence || was_deleted {
-        move_up(tx, writing, floor).await?;
-        sequence = writing.head.sequence;
+        move_up(tx, target, floor).await?;
+        sequence = target.head.sequence;
     }
     // The version counts as noncurrent from its arrival, so that lifecycle does not remove the
     // loser of a conflict at once.
@@ -133,8 +134,8 @@ pub(crate) async fn find_slot(
 
 /// Rejects a replica that the bucket can't accept, that is dated too far ahead, or that it already
 /// has.
-async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Result<()> {
-    let bucket = writing.bucket;
+async fn check(tx: &mut Tx<'_>, target: &WriteTarget<'_>, replica: &Foreign) -> Result<()> {
+    let bucket = target.bucket;
     bucket.check_allows(Capability::ReceiveReplicas)?;
     if bucket.versioning != Versioning::Enabled {
         return Err(MetadataError::conflict(format!(
@@ -147,7 +148,7 @@ async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Res
             "the replica is dated more than a day ahead: check the clocks of both stores",
         ));
     }
-    match write::exact(tx, bucket.id, writing.key, &replica.version_id).await? {
+    match write::exact(tx, bucket.id, target.key, &replica.version_id).await? {
         Some(_) => Err(ALREADY_HERE),
         None => Ok(()),
     }
@@ -155,14 +156,14 @@ async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Res
 
 /// Moves the versions above `floor` to sequences above the head's. Each is logged again, without a
 /// notification.
-async fn move_up(tx: &mut Tx<'_>, mut writing: Writing<'_>, floor: u64) -> Result<()> {
-    let Writing { bucket, key, .. } = writing;
+async fn move_up(tx: &mut Tx<'_>, mut target: WriteTarget<'_>, floor: u64) -> Result<()> {
+    let WriteTarget { bucket, key, .. } = target;
     for version in versions::all_newer(tx, bucket.id, key, floor).await? {
-        writing.head.sequence += GAP;
-        KeyChange::apply(tx, writing, Kind::Reorder(&version)).await?;
+        target.head.sequence += SEQUENCE_GAP;
+        KeyChange::apply(tx, target, Kind::Reorder(&version)).await?;
     }
     let sql = "UPDATE heads SET last_sequence = $3 WHERE bucket_id = $1 AND key = $2";
-    tx.execute(sql, values![bucket.id.0, key, writing.head.sequence])
+    tx.execute(sql, values![bucket.id.0, key, target.head.sequence])
         .await
         .map(drop)
 }

@@ -18,7 +18,7 @@ use holdfast_runtime::Backoff;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
-use super::extra_keys::LISTING;
+use super::extra_keys::LISTING_PREFIX;
 use super::routes;
 use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
 use crate::cleanup;
@@ -33,12 +33,12 @@ use crate::sql::{Column, ListSql, Row, Tx, list, values};
 /// The name under which all routes together read the change log. It can't collide with the name of
 /// a webhook's consumer.
 pub(crate) const CONSUMER: &str = "links/";
-const ROWS_AT_ONCE: usize = 500;
+const BATCH_ROWS: usize = 500;
 /// Number of consecutive failures after which a key is *set aside*: it is reported as failed, and
 /// retried at growing intervals.
-const ATTEMPTS: u32 = 3;
-const LONGEST_PAUSE_MS: u64 = 3_600_000;
-const RETRY: Backoff = Backoff::from_millis(500, LONGEST_PAUSE_MS);
+const MAX_ATTEMPTS: u32 = 3;
+const MAX_RETRY_PAUSE_MS: u64 = 3_600_000;
+const RETRY: Backoff = Backoff::from_millis(500, MAX_RETRY_PAUSE_MS);
 /// Keys that differ from the destination are rechecked at least this far apart from each other, so
 /// that millions of them do not delay new writes.
 const RECHECK_SPACING_MS: u64 = 1000;
@@ -75,10 +75,10 @@ pub(crate) async fn has_changes(tx: &mut Tx<'_>) -> Result<bool> {
 }
 
 /// Queues the keys of the next changes. Returns whether more may follow.
-pub(crate) struct Feed;
+pub(crate) struct EnqueueChanges;
 
 #[boxed]
-impl Apply for Feed {
+impl Apply for EnqueueChanges {
     type Outcome = bool;
     const MAY_CHANGE_SETTINGS: bool = false;
 
@@ -86,7 +86,7 @@ impl Apply for Feed {
         let Some(consumer) = consumer_without_gap(tx).await? else {
             return resynchronize(tx).await.map(|()| true);
         };
-        let changes = cleanup::queries::changes(tx, consumer.cursor, ROWS_AT_ONCE).await?;
+        let changes = cleanup::queries::changes(tx, consumer.cursor, BATCH_ROWS).await?;
         enqueue_changes(tx, &changes, |_| true).await?;
         if let Some(last) = changes.last() {
             AdvanceConsumer {
@@ -96,7 +96,7 @@ impl Apply for Feed {
             .apply(tx)
             .await?;
         }
-        Ok(changes.len() == ROWS_AT_ONCE)
+        Ok(changes.len() == BATCH_ROWS)
     }
 }
 
@@ -105,7 +105,11 @@ impl Apply for Feed {
 ///
 /// Other routes recover from a gap in the log with a comparison, but a mirror can't. A comparison
 /// does not show whether a key was deleted here or written directly to the source.
-pub(crate) async fn feed_mirrors(tx: &mut Tx<'_>, last: ChangeCursor, limit: usize) -> Result<()> {
+pub(crate) async fn enqueue_mirror_changes(
+    tx: &mut Tx<'_>,
+    last: ChangeCursor,
+    limit: usize,
+) -> Result<()> {
     let Some(consumer) = consumer(tx).await?.filter(|it| it.cursor < last) else {
         return Ok(());
     };
@@ -205,7 +209,7 @@ pub async fn queue_compared_keys(tx: &mut Tx<'_>, route: Uuid) -> Result<bool> {
     let plan: RoutePlan = row.json(2)?;
     let sql = "SELECT key, last_modified_ms FROM heads WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT $3";
     let rows = tx
-        .fetch(sql, values![row.signed(0)?, &row.bytes(1)?, ROWS_AT_ONCE])
+        .fetch(sql, values![row.signed(0)?, &row.bytes(1)?, BATCH_ROWS])
         .await?;
     let comparison = row.number(3)?;
     let from_ms = plan
@@ -219,10 +223,10 @@ pub async fn queue_compared_keys(tx: &mut Tx<'_>, route: Uuid) -> Result<bool> {
         }
     }
     enqueue(tx, &route, keys, comparison).await?;
-    let Some(last) = rows.get(ROWS_AT_ONCE - 1) else {
+    let Some(last) = rows.get(BATCH_ROWS - 1) else {
         tx.execute(
             "UPDATE link_routes SET compare_after = $2, comparison = 0 WHERE route_id = $1 AND compare_after < $2",
-            values![&route, LISTING],
+            values![&route, LISTING_PREFIX],
         )
         .await?;
         return Ok(false);
@@ -304,7 +308,7 @@ pub(super) async fn store_receipt(
 async fn next_recheck_ms(tx: &mut Tx<'_>, route: &Uuid) -> Result<u64> {
     let sql = "SELECT due_ms FROM link_queue WHERE route_id = $1 ORDER BY due_ms DESC LIMIT 1";
     let last_ms = tx.number_or_zero(sql, values![route]).await?;
-    Ok((last_ms + RECHECK_SPACING_MS).max(tx.now_ms() + LONGEST_PAUSE_MS))
+    Ok((last_ms + RECHECK_SPACING_MS).max(tx.now_ms() + MAX_RETRY_PAUSE_MS))
 }
 
 /// Stores or removes receipts by uid, in one transaction.
@@ -364,7 +368,7 @@ pub async fn finish_key(tx: &mut Tx<'_>, queued: &QueuedKey, as_of_ms: u64) -> R
 pub async fn fail_key(tx: &mut Tx<'_>, queued: &QueuedKey, error: String) -> Result<()> {
     let (route, key, attempts) = (&queued.route, &queued.key, queued.attempts + 1);
     let due_ms = tx.now_ms() + RETRY.pause(attempts).as_millis() as u64;
-    let error = (attempts >= ATTEMPTS).then_some(error.as_str());
+    let error = (attempts >= MAX_ATTEMPTS).then_some(error.as_str());
     let sql = "UPDATE link_queue SET attempts = $3, due_ms = $4, error = $5 WHERE route_id = $1 AND key = $2";
     tx.execute(sql, values![route, key, attempts, due_ms, error])
         .await?;

@@ -51,7 +51,7 @@ pub(crate) async fn hold(tx: &mut Tx<'_>, name: &str) -> Result<()> {
 
 /// Returns the associated data with which a link's secret is encrypted. The secrets of access keys
 /// use the key's id for this. No such id has a space, so the two can't be confused.
-fn owner(name: &str) -> String {
+fn associated_data(name: &str) -> String {
     format!("link {name}")
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn open_secret(secrets: &Secrets, link: &Link) -> Option<String> {
     secrets
         .keyring
         .get()?
-        .open_secret(&owner(&link.name), &link.sealed_secret)
+        .open_secret(&associated_data(&link.name), &link.sealed_secret)
         .ok()
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn not_sealed_by(
 pub(crate) async fn reseal(tx: &mut Tx<'_>, secrets: &Secrets, to: &MasterKey) -> Result<u64> {
     let mut done = 0;
     for (secret, link) in not_sealed_by(tx, secrets, to).await? {
-        let sealed = to.seal_secret(&owner(&link.name), &secret);
+        let sealed = to.seal_secret(&associated_data(&link.name), &secret);
         let sql = "UPDATE links SET sealed_secret = $3 WHERE name = $1 AND sealed_secret = $2";
         done += tx
             .execute(sql, values![&link.name, &link.sealed_secret, &sealed])
@@ -104,7 +104,7 @@ pub(crate) async fn put_link(
     let master = secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {
         MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
     })?;
-    master_keys::commands::hold_key(tx, master.id().as_str()).await?;
+    master_keys::commands::lock_unretired_key(tx, master.id().as_str()).await?;
     // If the address changes, the new service may lack the objects that the old one acknowledged.
     // So compare all keys of the link's routes again.
     if links(tx, Some(&name))
@@ -119,7 +119,7 @@ pub(crate) async fn put_link(
             }
         }
     }
-    let sealed = master.seal_secret(&owner(&name), &secret);
+    let sealed = master.seal_secret(&associated_data(&name), &secret);
     let sql = "INSERT INTO links (name, detail, sealed_secret) VALUES ($1, $2, $3) \
                ON CONFLICT (name) DO UPDATE SET detail = $2, sealed_secret = $3";
     tx.execute(sql, values![&name, &json(&settings)?, &sealed])

@@ -78,19 +78,19 @@ pub(crate) async fn replace(
         let at = old
             .iter()
             .position(|it| it.plan.destination == plan.destination);
-        let (mut dated, start_ms) = (
+        let (mut new_plan, start_ms) = (
             plan.clone(),
             tx.now_ms().saturating_sub(tx.max_clock_skew_ms()),
         );
         starts::inherit(
-            &mut dated.rules,
+            &mut new_plan.rules,
             at.map_or(&[], |at| &old[at].plan.rules),
             start_ms,
         );
         // Rules that were never enabled need no route.
-        if plan.is_mirror() || !dated.rules.is_empty() {
+        if plan.is_mirror() || !new_plan.rules.is_empty() {
             check(tx, bucket, plan).await?;
-            store(tx, bucket.id, dated, at.map(|at| old.remove(at))).await?;
+            store(tx, bucket.id, new_plan, at.map(|at| old.remove(at))).await?;
             has_routes = true;
         }
     }

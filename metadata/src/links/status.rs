@@ -27,12 +27,12 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
                WHERE (transaction_id, change_number) > (SELECT transaction_id, change_number FROM change_consumers WHERE name = $1) \
                ORDER BY transaction_id, change_number LIMIT $2) AS unread GROUP BY bucket_id";
     let unread = tx.fetch(sql, values![CONSUMER, MAX_COUNTED_ROWS]).await?;
-    let is_cut_off = unread
+    let is_truncated = unread
         .iter()
         .map(|row| row.number(3))
         .sum::<Result<u64>>()?
         == MAX_COUNTED_ROWS;
-    let is_unknown = is_cut_off || queue::has_missed_changes(tx).await?;
+    let is_unknown = is_truncated || queue::has_missed_changes(tx).await?;
     let mut statuses = Vec::new();
     for mut route in routes {
         let sql = "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM link_queue WHERE route_id = $1 LIMIT $2) AS pending), \
@@ -65,7 +65,7 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
 
 /// For each route of a bucket: its plan, its receipt for a version, and the error of that version's
 /// key.
-const OF_VERSION: &str = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
+const ROUTES_OF_VERSION: &str = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
      (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2), route_id \
      FROM link_routes AS routes WHERE bucket_id = $1";
 
@@ -75,7 +75,10 @@ pub(crate) async fn is_unsent(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
         return Ok(false);
     };
     for row in tx
-        .fetch(OF_VERSION, values![version.bucket.0, &version.key, uid])
+        .fetch(
+            ROUTES_OF_VERSION,
+            values![version.bucket.0, &version.key, uid],
+        )
         .await?
     {
         if row.optional_text(1)?.is_none() && version.link_rule(&row.json(0)?).is_some() {
@@ -91,7 +94,7 @@ pub async fn route_states_of(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<R
     let mut states = Vec::new();
     for row in tx
         .fetch(
-            OF_VERSION,
+            ROUTES_OF_VERSION,
             values![version.bucket.0, &version.key, &version.uid],
         )
         .await?

@@ -146,7 +146,12 @@ impl VersionLock {
     }
 
     /// Returns whether `new` may replace the version's retention. `None` removes the retention.
-    pub fn may_retain(&self, new: Option<&Retention>, now_ms: u64, bypass: Bypass) -> bool {
+    pub fn allows_retention_change(
+        &self,
+        new: Option<&Retention>,
+        now_ms: u64,
+        bypass: Bypass,
+    ) -> bool {
         let old = match self {
             Self::Unreadable => return false,
             Self::Known(state) => state.retention,
@@ -318,7 +323,7 @@ mod tests {
         use RetentionMode::{Compliance, Governance};
         let new = |mode, until_ms| Retention { mode, until_ms };
         let may = |old: VersionLock, new: Option<Retention>, bypass| {
-            old.may_retain(new.as_ref(), NOW, bypass)
+            old.allows_retention_change(new.as_ref(), NOW, bypass)
         };
         for mode in [Governance, Compliance] {
             let old = lock(mode, NOW + 10);

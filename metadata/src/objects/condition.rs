@@ -3,7 +3,7 @@
 use crate::command::{EtagSet, WriteCondition};
 use crate::error::{MetadataError, Result};
 use crate::model::Version;
-use crate::objects::versions::write::Existing;
+use crate::objects::versions::write::ExistingVersion;
 
 /// The fields of an object that conditions compare. A delete marker has none.
 struct Validators<'v> {
@@ -13,7 +13,7 @@ struct Validators<'v> {
 }
 
 impl<'v> Validators<'v> {
-    fn of(existing: &'v Existing) -> Option<Self> {
+    fn of(existing: &'v ExistingVersion) -> Option<Self> {
         (!existing.is_marker).then_some(Self {
             etag: &existing.etag,
             last_modified_ms: existing.last_modified_ms,
@@ -40,12 +40,15 @@ impl WriteCondition {
 }
 
 /// Checks whether `existing` may be overwritten. `None` means that the key is absent.
-pub(crate) fn check(condition: &WriteCondition, existing: Option<&Existing>) -> Result<()> {
+pub(crate) fn check(condition: &WriteCondition, existing: Option<&ExistingVersion>) -> Result<()> {
     check_write(condition, existing.and_then(Validators::of))
 }
 
 /// Checks whether `existing` may be deleted. `None` means that the key is absent.
-pub(crate) fn check_delete(condition: &WriteCondition, existing: Option<&Existing>) -> Result<()> {
+pub(crate) fn check_delete(
+    condition: &WriteCondition,
+    existing: Option<&ExistingVersion>,
+) -> Result<()> {
     evaluate(condition, existing.and_then(Validators::of))
 }
 
@@ -115,7 +118,7 @@ pub(crate) const fn check_unchanged(
 ) -> Result<()> {
     match changed_ms {
         Some(changed_ms) if changed_ms > began_ms + max_skew_ms && changed_ms <= now_ms => {
-            Err(MetadataError::ChangedMeanwhile)
+            Err(MetadataError::ChangedDuringUpload)
         }
         _ => Ok(()),
     }

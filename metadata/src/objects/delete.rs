@@ -11,7 +11,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
 use crate::objects::groups::GroupWrite;
 use crate::objects::groups::staging::{Staged, Staging};
-use crate::objects::lock_key::{Keys, LockKey, LockedState};
+use crate::objects::lock_key::{LockKey, LockScope, LockedState};
 use crate::objects::outcomes::Recorded;
 use crate::objects::versions::drop_bytes::Disposal;
 use crate::objects::versions::write::{self, NewVersion};
@@ -45,43 +45,43 @@ impl Apply for DeleteObject {
             tx.pin.write_order = None;
         }
         let keys = match version {
-            Some(_) => Keys::Known,
+            Some(_) => LockScope::Known,
             // Create a `heads` row even for an unknown key. The row records this delete's arrival
             // time, so that an earlier write that stalled can't create the key afterwards.
-            None if tx.pin.write_order.is_some() => Keys::All,
-            None => Keys::KnownOrVersioned,
+            None if tx.pin.write_order.is_some() => LockScope::All,
+            None => LockScope::KnownOrVersioned,
         };
         let open = LockKey::new(&self.bucket, &self.key, keys).of_version(version);
-        let mut opened = open.run(tx).await?;
-        if opened.head.is_none() && opened.bucket.mode.is_importing() {
+        let mut locked = open.run(tx).await?;
+        if locked.head.is_none() && locked.bucket.mode.is_importing() {
             // An import may be about to create the key. Lock the key although it has no head yet,
             // so that this delete and that import run one after the other.
-            opened = LockKey::new(&self.bucket, &self.key, Keys::All)
+            locked = LockKey::new(&self.bucket, &self.key, LockScope::All)
                 .of_version(version)
                 .run(tx)
                 .await?;
         }
-        let existing = opened.existing.as_ref();
+        let existing = locked.existing.as_ref();
         condition::check_delete(&self.condition, existing)?;
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
-        let (mut changed, outcome) = match (version, opened.bucket.versioning) {
+        let (mut changed, outcome) = match (version, locked.bucket.versioning) {
             (Some(version_id), _) => {
                 let outcome = DeleteOutcome {
                     version_id: Some(version_id.clone()),
                     delete_marker: existing.is_some_and(|existing| existing.is_marker),
                 };
-                (self.remove(tx, &opened, writes).await?, outcome)
+                (self.remove(tx, &locked, writes).await?, outcome)
             }
             (None, Versioning::Unversioned) => {
                 let outcome = DeleteOutcome {
                     version_id: None,
                     delete_marker: false,
                 };
-                (self.remove(tx, &opened, writes).await?, outcome)
+                (self.remove(tx, &locked, writes).await?, outcome)
             }
             (None, Versioning::Enabled | Versioning::Suspended) => {
-                self.put_marker(tx, &opened, writes).await?
+                self.put_marker(tx, &locked, writes).await?
             }
         };
         recorded.check(&mut changed)?;
@@ -129,32 +129,32 @@ impl DeleteObject {
     async fn remove<'w>(
         &'w self,
         tx: &mut Tx<'_>,
-        opened: &LockedState,
+        locked: &LockedState,
         mut writes: Writes<'w>,
     ) -> Result<Counts> {
         let logged = self.origin.logs(match self.origin.cause {
             ChangeCause::Lifecycle => ChangeEvent::ExpireDelete,
             ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Delete,
         });
-        match &opened.existing {
+        match &locked.existing {
             Some(existing) => {
-                let writing = opened.writing(&self.key)?;
+                let target = locked.target(&self.key)?;
                 let kind = Kind::Remove(existing, self.bypass, logged);
-                let change = KeyChange::new(tx, writing, kind, Disposal::Now)?;
+                let change = KeyChange::new(tx, target, kind, Disposal::Now)?;
                 change.run(tx, writes).await
             }
             None => {
                 let (bucket, names_null) = (
-                    &opened.bucket,
+                    &locked.bucket,
                     self.version.exact().is_none_or(VersionId::is_null),
                 );
                 if bucket.mode.is_importing()
                     && bucket.versioning == Versioning::Unversioned
                     && names_null
                 {
-                    let writing = opened.writing(&self.key)?;
-                    KeyChange::apply(tx, writing, Kind::Hide(logged)).await?;
-                } else if opened.head.is_some() && tx.pin.write_order.is_some() {
+                    let target = locked.target(&self.key)?;
+                    KeyChange::apply(tx, target, Kind::Hide(logged)).await?;
+                } else if locked.head.is_some() && tx.pin.write_order.is_some() {
                     writes.push(heads::queue(bucket.id, &self.key, tx.now_ms()));
                 }
                 tx.execute_batch(&writes).await
@@ -166,7 +166,7 @@ impl DeleteObject {
     async fn put_marker(
         &self,
         tx: &mut Tx<'_>,
-        opened: &LockedState,
+        locked: &LockedState,
         writes: Writes<'_>,
     ) -> Result<(Counts, DeleteOutcome)> {
         let attributes = Attributes::default();
@@ -174,9 +174,9 @@ impl DeleteObject {
             ChangeCause::Lifecycle => ChangeEvent::ExpireMarker,
             ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Marker,
         });
-        let marker = NewVersion::marker(&opened.bucket, &attributes, logged);
-        let (writing, current) = (opened.writing(&self.key)?, opened.existing.as_ref());
-        let changed = write::replace(tx, writing, current, &marker, writes).await?;
+        let marker = NewVersion::marker(&locked.bucket, &attributes, logged);
+        let (target, current) = (locked.target(&self.key)?, locked.existing.as_ref());
+        let changed = write::replace(tx, target, current, &marker, writes).await?;
         let outcome = DeleteOutcome {
             version_id: Some(marker.version_id),
             delete_marker: true,

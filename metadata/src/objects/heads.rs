@@ -245,6 +245,6 @@ pub(crate) async fn backfill(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
          ON CONFLICT (one) DO UPDATE SET after_bucket = $1, after_key = $2, is_done = $3",
         values![bucket, &key, rows.len() < limit],
     ));
-    tx.fetch_in_turn(&writes).await?;
+    tx.run_sequentially(&writes).await?;
     Ok(rows.len() as u64)
 }

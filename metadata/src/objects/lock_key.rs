@@ -15,10 +15,10 @@ use crate::objects::authorized_target::AuthorizedTarget;
 use crate::objects::heads::first_sequence;
 use crate::objects::locks::{Lock, transaction_id};
 use crate::objects::versions::write::{
-    Existing, Head, Writing, existing_columns, locked_head, locked_heads, read_head,
+    ExistingVersion, Head, WriteTarget, existing_columns, locked_head, locked_heads, read_head,
 };
 use crate::regions::copying::table::Policies;
-use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
+use crate::sql::{Dialect, FetchedRows, Reads, RowsHandle, Statement, Tx, values};
 
 /// Returns the statements that PUT and DELETE begin with on PostgreSQL, so that
 /// [`crate::sql::prepared`] can prepare them in advance. Their arguments are placeholders.
@@ -27,9 +27,9 @@ pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
     vec![
         Lock::bucket("").share(),
         buckets::commands::by_name(""),
-        open(Keys::All).head(Dialect::Postgres, 0, 0),
-        open(Keys::KnownOrVersioned).head(Dialect::Postgres, 0, 0),
-        open(Keys::All).existing(),
+        open(LockScope::All).head(Dialect::Postgres, 0, 0),
+        open(LockScope::KnownOrVersioned).head(Dialect::Postgres, 0, 0),
+        open(LockScope::All).existing(),
         Policies::of_bucket_and_class("", ""),
     ]
 }
@@ -37,7 +37,7 @@ pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
 /// Decides whether a key that has no head yet is locked. Locking such a key creates its head. A
 /// command that would do nothing to an unknown key avoids that, and leaves the key unlocked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Keys {
+pub(crate) enum LockScope {
     /// Always lock the key.
     All = 0,
     /// Lock the key only if it has a head. Every key with a version has one.
@@ -51,7 +51,7 @@ pub(crate) enum Keys {
 pub(crate) struct LockKey<'o> {
     bucket: &'o str,
     key: &'o [u8],
-    keys: Keys,
+    keys: LockScope,
     version: Option<&'o VersionId>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct LockedState {
     /// The key's head, if the key was locked.
     pub(crate) head: Option<Head>,
     /// The requested version, if it exists.
-    pub(crate) existing: Option<Existing>,
+    pub(crate) existing: Option<ExistingVersion>,
 }
 
 /// A handle to a bucket's row in a batch of reads. The row is read under the bucket's shared lock.
@@ -83,7 +83,7 @@ impl BucketRead {
         Self(reads.add(buckets::commands::by_name(bucket)), pin)
     }
 
-    pub(crate) fn read(self, rows: &mut Fetched) -> Result<Bucket> {
+    pub(crate) fn read(self, rows: &mut FetchedRows) -> Result<Bucket> {
         let bucket = buckets::commands::read_for_write(
             &rows.row(self.0).ok_or(MetadataError::NoSuchBucket)?,
         )?;
@@ -101,21 +101,24 @@ pub(crate) struct KeyRead {
 }
 
 impl KeyRead {
-    /// Returns the head and the version. Both are `None` if the key was not locked (see [`Keys`]).
-    pub(crate) fn read(self, rows: &mut Fetched) -> Result<(Option<Head>, Option<Existing>)> {
+    /// Returns the head and the version. Both are `None` if the key was not locked (see [`LockScope`]).
+    pub(crate) fn read(
+        self,
+        rows: &mut FetchedRows,
+    ) -> Result<(Option<Head>, Option<ExistingVersion>)> {
         let head = rows.row(self.head);
         // If the key was not locked, another transaction may have created it between the two
         // statements. Ignore that version: this command counts as having run first.
         let existing = rows.row(self.existing).filter(|_| head.is_some());
         Ok((
             head.map(|row| read_head(&row, self.pin)).transpose()?,
-            existing.as_ref().map(Existing::read).transpose()?,
+            existing.as_ref().map(ExistingVersion::read).transpose()?,
         ))
     }
 }
 
 impl LockedState {
-    pub(crate) fn read(rows: &mut Fetched, bucket: BucketRead, key: KeyRead) -> Result<Self> {
+    pub(crate) fn read(rows: &mut FetchedRows, bucket: BucketRead, key: KeyRead) -> Result<Self> {
         let pin = bucket.1;
         let bucket = bucket.read(rows)?;
         let (head, existing) = key.read(rows)?;
@@ -128,9 +131,9 @@ impl LockedState {
     }
 
     /// Returns the locked key for writing.
-    pub(crate) fn writing<'w>(&'w self, key: &'w [u8]) -> Result<Writing<'w>> {
+    pub(crate) fn target<'w>(&'w self, key: &'w [u8]) -> Result<WriteTarget<'w>> {
         let headless = || MetadataError::Corrupt("a key without a head".to_owned());
-        Ok(Writing {
+        Ok(WriteTarget {
             bucket: &self.bucket,
             key,
             head: self.head.ok_or_else(headless)?,
@@ -140,7 +143,7 @@ impl LockedState {
 
 impl<'o> LockKey<'o> {
     /// Creates a request that locks `key` and reads its current version.
-    pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: Keys) -> Self {
+    pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: LockScope) -> Self {
         Self {
             bucket,
             key,
@@ -197,12 +200,12 @@ impl<'o> LockKey<'o> {
             };
         }
         let (sqlite, postgres) = match self.keys {
-            Keys::All => both!(""),
-            Keys::Known => both!(
+            LockScope::All => both!(""),
+            LockScope::Known => both!(
                 " AND EXISTS (SELECT 1 FROM heads AS known \
                  WHERE known.bucket_id = buckets.bucket_id AND known.key = $2)"
             ),
-            Keys::KnownOrVersioned => both!(
+            LockScope::KnownOrVersioned => both!(
                 " AND (versioning <> 'unversioned' OR EXISTS (SELECT 1 FROM heads AS known \
                  WHERE known.bucket_id = buckets.bucket_id AND known.key = $2))"
             ),
@@ -213,7 +216,7 @@ impl<'o> LockKey<'o> {
         }
         // PostgreSQL may run concurrent commands together in one transaction, called a *set*. It
         // then uses the statement given to `in_sets`, whose parameters are arrays. That one
-        // statement handles all three `Keys` modes (`$5`), so that all keys of the set are locked
+        // statement handles all three `LockScope` modes (`$5`), so that all keys of the set are locked
         // in one consistent order.
         Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
             "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \

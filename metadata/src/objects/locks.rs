@@ -146,7 +146,7 @@ impl<'n> Lock<'n> {
 }
 
 /// Takes a bucket's shared lock, given the bucket's id. A bucket's name never changes.
-pub(crate) fn share_bucket_of(id: BucketId) -> Statement<'static> {
+pub(crate) fn share_bucket_by_id(id: BucketId) -> Statement<'static> {
     Statement::lock(
         concat!(
             share!("'bucket ' || name"),
@@ -157,7 +157,7 @@ pub(crate) fn share_bucket_of(id: BucketId) -> Statement<'static> {
 }
 
 /// Takes the same lock exclusively.
-pub(crate) fn exclusive_bucket_of(id: BucketId) -> Statement<'static> {
+pub(crate) fn exclusive_bucket_by_id(id: BucketId) -> Statement<'static> {
     Statement::lock(
         concat!(
             exclusive!("'bucket ' || name"),
@@ -236,7 +236,7 @@ pub(crate) fn exclusive_blobs(blobs: &BTreeSet<BlobId>) -> Vec<Statement<'_>> {
 }
 
 /// Takes `lock`, then runs `read` and returns its row.
-pub(crate) async fn fetch_under(
+pub(crate) async fn lock_and_fetch(
     tx: &mut Tx<'_>,
     lock: Statement<'_>,
     read: Statement<'_>,

@@ -12,7 +12,9 @@ use holdfast_types::Region;
 use crate::buckets;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Detail, Version, VersionSelector};
-use crate::objects::lookup::slices::{PackedSlice, placed_anywhere, placed_here, slice_columns};
+use crate::objects::lookup::slices::{
+    PackedSlice, join_any_placement, join_local_placement, slice_columns,
+};
 use crate::regions::Replication;
 use crate::regions::replication_status::{self, status_columns};
 use crate::sql::{Row, Tx, values};
@@ -32,7 +34,7 @@ pub(crate) mod versions;
 
 /// Selects the bucket named $1, the version of key $2 that `$version` chooses, and the columns
 /// `$more` of the tables `$joined`.
-macro_rules! version_and {
+macro_rules! select_version_with {
     ($version:literal, $joined:expr $(, $more:expr)*) => {
         concat!(
             "SELECT ",
@@ -58,11 +60,11 @@ macro_rules! version_and {
     };
 }
 
-/// Extends `version_and!` with the slice that contains byte $3, counted from the end if negative.
+/// Extends `select_version_with!` with the slice that contains byte $3, counted from the end if negative.
 /// `$placed` joins the placement (see [`slices`]).
 macro_rules! found {
     ($version:literal, $placed:expr $(, $more:expr)*) => {
-        version_and!(
+        select_version_with!(
             $version,
             concat!(
                 "LEFT JOIN slices ON slices.owner = versions.uid AND slices.start = \
@@ -95,13 +97,13 @@ const SLICE: usize = 15;
 
 /// `found!` for a store with several regions. `$with_status` adds the columns that show which
 /// regions have the version.
-macro_rules! found_anywhere {
+macro_rules! select_multi_region {
     ($tx:ident, $with_status:ident, $version:literal) => {
         match $with_status {
-            false => found!($version, placed_anywhere!()),
+            false => found!($version, join_any_placement!()),
             true => $tx.dialect().pick(
-                found!($version, placed_anywhere!(), status_columns!(sqlite)),
-                found!($version, placed_anywhere!(), status_columns!(postgres)),
+                found!($version, join_any_placement!(), status_columns!(sqlite)),
+                found!($version, join_any_placement!(), status_columns!(postgres)),
             ),
         }
     };
@@ -147,18 +149,21 @@ pub(crate) async fn with_slice(
     let rows = match selector {
         VersionSelector::Current => {
             let sql = if has_regions {
-                found_anywhere!(tx, with_status, "ORDER BY found.sequence DESC LIMIT 1")
+                select_multi_region!(tx, with_status, "ORDER BY found.sequence DESC LIMIT 1")
             } else {
-                found!("ORDER BY found.sequence DESC LIMIT 1", placed_here!())
+                found!(
+                    "ORDER BY found.sequence DESC LIMIT 1",
+                    join_local_placement!()
+                )
             };
             let values = values![bucket, key, at, region.as_str()];
             tx.fetch(sql, values).await?
         }
         VersionSelector::Exact(id) => {
             let sql = if has_regions {
-                found_anywhere!(tx, with_status, "AND found.version_id = $5")
+                select_multi_region!(tx, with_status, "AND found.version_id = $5")
             } else {
-                found!("AND found.version_id = $5", placed_here!())
+                found!("AND found.version_id = $5", join_local_placement!())
             };
             let values = values![bucket, key, at, region.as_str(), &id.0];
             tx.fetch(sql, values).await?
@@ -212,11 +217,11 @@ async fn fetch(
     macro_rules! of_version {
         ($version:literal) => {
             match extra {
-                Extra::Nothing => version_and!($version, ""),
-                Extra::NamesRegions => version_and!($version, "", names_regions!()),
+                Extra::Nothing => select_version_with!($version, ""),
+                Extra::NamesRegions => select_version_with!($version, "", names_regions!()),
                 Extra::Status => dialect.pick(
-                    version_and!($version, "", status_columns!(sqlite)),
-                    version_and!($version, "", status_columns!(postgres)),
+                    select_version_with!($version, "", status_columns!(sqlite)),
+                    select_version_with!($version, "", status_columns!(postgres)),
                 ),
             }
         };

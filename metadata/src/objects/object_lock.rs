@@ -17,8 +17,8 @@ use crate::model::{
     Bucket, BucketLock, Bypass, ChangeEvent, DefaultRetention, LockState, Retention, RetentionMode,
     VersionLock, VersionSelector, Versioning,
 };
-use crate::objects::lock_key::{Keys, LockKey, LockedState};
-use crate::objects::versions::write::{Existing, Head};
+use crate::objects::lock_key::{LockKey, LockScope, LockedState};
+use crate::objects::versions::write::{ExistingVersion, Head};
 use crate::objects::versions::{KeyChange, Kind, LockEdit};
 use crate::sql::{Row, Tx, values};
 
@@ -37,7 +37,7 @@ impl Unlocked {
 pub(crate) fn release(
     tx: &Tx<'_>,
     bucket: &Bucket,
-    existing: &Existing,
+    existing: &ExistingVersion,
     bypass: Bypass,
 ) -> Result<Unlocked> {
     if bucket.object_lock == BucketLock::Unreadable
@@ -52,7 +52,7 @@ pub(crate) fn release(
 pub(crate) fn release_replaced(
     tx: &Tx<'_>,
     bucket: &Bucket,
-    replaced: &Existing,
+    replaced: &ExistingVersion,
 ) -> Result<Unlocked> {
     if mutant::active(Mutant::SkipObjectLock) {
         return Ok(Unlocked(replaced.uid));
@@ -148,13 +148,16 @@ impl Apply for PutRetention {
         let found = LockableVersion::new(tx, &self.bucket, &self.key, &self.version).await?;
         let existing = &found.existing;
         let new = self.retention.as_ref();
-        if !existing.lock.may_retain(new, tx.trusted_ms(), self.bypass) {
+        if !existing
+            .lock
+            .allows_retention_change(new, tx.trusted_ms(), self.bypass)
+        {
             return Err(MetadataError::Locked);
         }
         let update = LockEdit::Retention(new.copied());
         let logged = self.origin.logs(ChangeEvent::PutRetention);
-        let writing = found.opened.writing(&self.key)?;
-        KeyChange::apply(tx, writing, Kind::Lock(existing, update, logged)).await
+        let target = found.locked.target(&self.key)?;
+        KeyChange::apply(tx, target, Kind::Lock(existing, update, logged)).await
     }
 }
 
@@ -174,16 +177,16 @@ impl Apply for PutLegalHold {
         }
         let update = LockEdit::LegalHold(self.on);
         let logged = self.origin.logs(ChangeEvent::PutLegalHold);
-        let writing = found.opened.writing(&self.key)?;
-        KeyChange::apply(tx, writing, Kind::Lock(existing, update, logged)).await
+        let target = found.locked.target(&self.key)?;
+        KeyChange::apply(tx, target, Kind::Lock(existing, update, logged)).await
     }
 }
 
 /// The version that a request selects, read under its key's lock, in a bucket with object lock
 /// enabled.
 struct LockableVersion {
-    opened: LockedState,
-    existing: Existing,
+    locked: LockedState,
+    existing: ExistingVersion,
 }
 
 impl LockableVersion {
@@ -197,18 +200,18 @@ impl LockableVersion {
             VersionSelector::Current => MetadataError::NoSuchKey,
             VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
         };
-        let open = LockKey::new(bucket, key, Keys::Known).of_version(version.exact());
-        let opened = open.run(tx).await?;
-        match opened.bucket.object_lock {
+        let open = LockKey::new(bucket, key, LockScope::Known).of_version(version.exact());
+        let locked = open.run(tx).await?;
+        match locked.bucket.object_lock {
             BucketLock::On(_) => {}
             BucketLock::Off => return Err(MetadataError::NoObjectLock),
-            BucketLock::Unreadable => return Err(unreadable(&opened.bucket)),
+            BucketLock::Unreadable => return Err(unreadable(&locked.bucket)),
         }
         // A delete marker has no object lock.
-        let existing = opened.existing.clone();
+        let existing = locked.existing.clone();
         let existing = existing
             .filter(|existing| !existing.is_marker)
             .ok_or_else(absent)?;
-        Ok(Self { opened, existing })
+        Ok(Self { locked, existing })
     }
 }

@@ -81,7 +81,7 @@ pub(crate) fn lock_of(blob: Option<&NewBlob>) -> Option<Statement<'_>> {
 
 /// Publishes an attempt's blob with its placement, its debts and the owner's reference to it. If
 /// the attempt has no blob, only records the attempt.
-pub(crate) struct Publishing<'p> {
+pub(crate) struct PublishPlan<'p> {
     op: &'p OpId,
     now_ms: u64,
     blob: Option<PublishedBlob<'p>>,
@@ -93,14 +93,14 @@ struct PublishedBlob<'p> {
     dialect: Dialect,
     sample_due_ms: Option<u64>,
     /// The blob's placements: in the region that received the write, then in other regions.
-    placed: Vec<Placed<'p>>,
+    placed: Vec<NewPlacement<'p>>,
     /// The earliest time to delete the strays. The grace period allows for writes that are still
     /// running on a drive.
     strays_not_before_ms: u64,
 }
 
 /// A placement of a published blob.
-struct Placed<'p> {
+struct NewPlacement<'p> {
     placement: &'p Placement,
     layout: String,
     packed: Vec<u8>,
@@ -113,7 +113,7 @@ struct Placed<'p> {
     strays: Vec<(FragmentId, u32)>,
 }
 
-impl<'p> Publishing<'p> {
+impl<'p> PublishPlan<'p> {
     /// Prepares the writes of an attempt. The caller must hold its locks ([`lock_of`]).
     pub(crate) fn new(
         tx: &Tx<'_>,
@@ -130,10 +130,10 @@ impl<'p> Publishing<'p> {
     }
 
     /// Adds the writes to a batch. They must precede the command's other writes.
-    pub(crate) fn add_to<'w>(&'w self, writes: &mut Writes<'w>) -> Publication<'w> {
+    pub(crate) fn add_to<'w>(&'w self, writes: &mut Writes<'w>) -> PublishChecks<'w> {
         let (op, now_ms) = (self.op, self.now_ms);
         let Some(blob) = &self.blob else {
-            return Publication {
+            return PublishChecks {
                 seal: None,
                 fence: Recorded::add(writes, op, now_ms),
                 outcome: None,
@@ -141,14 +141,19 @@ impl<'p> Publishing<'p> {
             };
         };
         let fence = Recorded(writes.expect(blob.publish(now_ms), 1..=1));
-        let is_recorded_apart = OpId::from(blob.new.id) != *op;
-        let outcome = is_recorded_apart.then(|| Recorded::add(writes, op, now_ms));
-        let placed = blob.checked_for_removed().iter();
+        let needs_outcome_row = OpId::from(blob.new.id) != *op;
+        let outcome = needs_outcome_row.then(|| Recorded::add(writes, op, now_ms));
+        let placed = blob.placements_to_check().iter();
         let removed_drives = placed
-            .map(|it| (it, writes.expect(blob.debts_of_removed(it, now_ms), 0..=0)))
+            .map(|it| {
+                (
+                    it,
+                    writes.expect(blob.debts_for_removed_drives(it, now_ms), 0..=0),
+                )
+            })
             .collect();
         blob.add_writes(writes, now_ms);
-        Publication {
+        PublishChecks {
             seal: blob.new.seal.as_ref(),
             fence,
             outcome,
@@ -157,19 +162,19 @@ impl<'p> Publishing<'p> {
     }
 }
 
-/// The writes of a [`Publishing`] that decide whether it may commit.
+/// The writes of a [`PublishPlan`] that decide whether it may commit.
 #[must_use = "an attempt that was fenced must not commit"]
-pub(crate) struct Publication<'p> {
+pub(crate) struct PublishChecks<'p> {
     seal: Option<&'p Seal>,
     /// The blob's row, or the outcome row of an attempt without a blob.
     fence: Recorded,
     /// The outcome row of an attempt whose id is not its blob's.
     outcome: Option<Recorded>,
     /// How many drives of each placement were removed during the write.
-    removed_drives: Vec<(&'p Placed<'p>, CountHandle)>,
+    removed_drives: Vec<(&'p NewPlacement<'p>, CountHandle)>,
 }
 
-impl Publication<'_> {
+impl PublishChecks<'_> {
     /// Fails unless the attempt is recorded and each placement still has its write quorum.
     pub(crate) async fn check(self, tx: &mut Tx<'_>, changed: &mut Counts) -> Result<()> {
         if let Err(fenced) = self.fence.check(changed) {
@@ -192,10 +197,10 @@ impl Publication<'_> {
 
 impl<'p> PublishedBlob<'p> {
     fn new(tx: &Tx<'_>, new: &'p NewBlob, owner: Owner<'p>) -> Result<Self> {
-        let own = Placed::new(tx, new.id, &new.placement, &new.debts, &new.strays);
+        let own = NewPlacement::new(tx, new.id, &new.placement, &new.debts, &new.strays);
         let mut placed = vec![own?];
         for copy in &new.copies {
-            let copy = Placed::new(tx, new.id, &copy.placement, &copy.debts, &copy.strays);
+            let copy = NewPlacement::new(tx, new.id, &copy.placement, &copy.debts, &copy.strays);
             placed.push(copy?);
         }
         Ok(Self {
@@ -215,12 +220,16 @@ impl<'p> PublishedBlob<'p> {
 
     /// Records debts for fragments on drives that were removed after the write chose them. Those
     /// fragments are lost, and no later scan would find that out.
-    fn debts_of_removed<'w>(&'w self, placed: &'w Placed<'_>, now_ms: u64) -> Statement<'w> {
+    fn debts_for_removed_drives<'w>(
+        &'w self,
+        placed: &'w NewPlacement<'_>,
+        now_ms: u64,
+    ) -> Statement<'w> {
         let (blob, numbers) = (&self.new.id, &placed.numbers);
-        debts::insert_of_removed(self.dialect, blob, placed.placement, numbers, now_ms)
+        debts::insert_for_removed_drives(self.dialect, blob, placed.placement, numbers, now_ms)
     }
 
-    fn checked_for_removed(&self) -> &[Placed<'p>] {
+    fn placements_to_check(&self) -> &[NewPlacement<'p>] {
         match mutant::active(Mutant::RemovedUnowed) {
             true => &[],
             false => &self.placed,
@@ -259,7 +268,7 @@ impl<'p> PublishedBlob<'p> {
     }
 }
 
-impl<'p> Placed<'p> {
+impl<'p> NewPlacement<'p> {
     /// Returns whether the layout's write quorum is still met without `removed` of the drives.
     fn keeps_quorum(&self, removed: u64) -> bool {
         let written = self.placement.drives.iter().flatten().count() as u64;
@@ -310,7 +319,7 @@ impl Apply for Resolve {
         let resolved = self.find(tx).await?;
         // The attempt's row is visible, but a failover could still lose it. Finding the row wrote
         // nothing, so without the barrier this COMMIT would not wait for a standby.
-        if resolved == Resolved::Happened && tx.dialect() == Dialect::Postgres {
+        if resolved == Resolved::Committed && tx.dialect() == Dialect::Postgres {
             tx.fetch(BARRIER, values![]).await?;
         }
         Ok(resolved)
@@ -326,7 +335,7 @@ impl Resolve {
         if blobs::insert(tx, &blob, "aborted", 0).await? == 0
             && matches!(blob_state(tx, &blob).await?.as_str(), "live" | "dead")
         {
-            return Ok(Resolved::Happened);
+            return Ok(Resolved::Committed);
         }
         if insert_outcome(tx, self.op, "aborted").await? == 0 {
             let row = tx
@@ -336,7 +345,7 @@ impl Resolve {
                 )
                 .await?;
             if row.map(|row| row.text(0)).transpose()?.as_deref() == Some("done") {
-                return Ok(Resolved::Happened);
+                return Ok(Resolved::Committed);
             }
         }
         Ok(Resolved::Never)
@@ -359,7 +368,7 @@ impl Apply for Condemn {
             "dead" => {
                 // The blob is being deleted. Until the sweep has removed its placements, the sweep
                 // is responsible for its fragments. Any that remain after that are strays.
-                Ok(if placements::is_anywhere(tx, &self.0).await? {
+                Ok(if placements::exists_in_any_region(tx, &self.0).await? {
                     CondemnOutcome::Known
                 } else {
                     CondemnOutcome::Condemned

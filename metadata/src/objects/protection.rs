@@ -50,7 +50,7 @@ pub fn protects(placement: &Placement, scheme: &Scheme, drives: &[Drive]) -> boo
 
 /// A placement that does not [protect](protects) an owner.
 #[derive(Debug, Clone)]
-pub struct WeakBlob {
+pub struct UnderprotectedBlob {
     /// The blob.
     pub blob: BlobId,
     /// The placement's region.
@@ -61,15 +61,15 @@ pub struct WeakBlob {
 
 /// Queues blobs for a stronger layout.
 #[derive(Debug, Clone)]
-pub struct Strengthen {
+pub struct QueueUnderprotected {
     /// The blobs.
-    pub blobs: Vec<WeakBlob>,
+    pub blobs: Vec<UnderprotectedBlob>,
     /// False if the owners' writes are not committed yet and wait for the re-encoding.
     pub are_owners_stored: bool,
 }
 
 #[boxed]
-impl Apply for Strengthen {
+impl Apply for QueueUnderprotected {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
@@ -80,7 +80,7 @@ impl Apply for Strengthen {
             let checks = Vec::from_iter(blobs.iter().zip(&owners).map(|(weak, owner)| {
                 layout_checks::for_owner(&weak.blob, &weak.region, owner, self.are_owners_stored)
             }));
-            tx.fetch_in_turn(&checks).await?;
+            tx.run_sequentially(&checks).await?;
         }
         Ok(())
     }
@@ -88,7 +88,7 @@ impl Apply for Strengthen {
 
 /// Queues the blobs of a version that a restore or fork brings from a snapshot into `bucket`, if
 /// they have less parity than the current policy requires.
-pub(crate) async fn strengthen_past(
+pub(crate) async fn queue_restored_if_underprotected(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     version: &Version,
@@ -98,7 +98,7 @@ pub(crate) async fn strengthen_past(
     let placed = reads.add(slices::in_all_regions(&version.uid, &(0..version.size)));
     let mut rows = tx.fetch_batch(&reads).await?;
     let policies = Policies::read(Some(rows.take(policies)))?;
-    let Some(policy) = policies.storing(bucket, &version.attributes) else {
+    let Some(policy) = policies.storage_policy(bucket, &version.attributes) else {
         return Ok(());
     };
     let (policy, mut blobs) = (policy.clone().for_key(&version.key), Vec::new());
@@ -107,7 +107,7 @@ pub(crate) async fn strengthen_past(
         let region = placement.region;
         if placement.layout.m() < policy.scheme_in(&region, len).layout.m() {
             let owner = BlobOwner::new(bucket, &version.key, &version.attributes);
-            blobs.push(WeakBlob {
+            blobs.push(UnderprotectedBlob {
                 blob,
                 region,
                 owner,
@@ -115,7 +115,7 @@ pub(crate) async fn strengthen_past(
         }
     }
     let are_owners_stored = true;
-    let command = Strengthen {
+    let command = QueueUnderprotected {
         blobs,
         are_owners_stored,
     };

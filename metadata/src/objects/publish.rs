@@ -14,9 +14,9 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, Version, VersionId, Versioning};
 use crate::objects::groups::GroupWrite;
 use crate::objects::groups::staging::{Staged, Staging, StagingRead};
-use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
+use crate::objects::lock_key::{BucketRead, LockKey, LockScope, LockedState};
 use crate::objects::lookup::versions;
-use crate::objects::outcomes::{self, Owner, Publishing, Recorded};
+use crate::objects::outcomes::{self, Owner, PublishPlan, Recorded};
 use crate::objects::versions::slices;
 use crate::objects::versions::write::{self, Head, NewVersion};
 use crate::objects::{condition, locks, object_lock};
@@ -77,23 +77,23 @@ impl Apply for PutObject {
             &self.bucket,
             outcomes::lock_of(self.blob.as_ref()),
         );
-        let key = LockKey::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
+        let key = LockKey::new(&self.bucket, &self.key, LockScope::All).add_to(tx, &mut reads);
         let policies = Policies::of_write(tx, &self.bucket, &class).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = LockedState::read(&mut rows, bucket, key)?;
+        let locked = LockedState::read(&mut rows, bucket, key)?;
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
-        let (bucket, current) = (&opened.bucket, opened.existing.as_ref());
+        let (bucket, current) = (&locked.bucket, locked.existing.as_ref());
         condition::check(&self.condition, current)?;
         copying::table::check_admitted(bucket, self.blob.as_ref())?;
-        let writing = opened.writing(&self.key)?;
-        let lock = object_lock::of_new(bucket, writing.head, &self.lock)?;
+        let target = locked.target(&self.key)?;
+        let lock = object_lock::of_new(bucket, target.head, &self.lock)?;
         let (uid, size) = (Uuid::now_v7(), self.size()?);
         let owner = Owner {
             uid: &uid,
             part_number: None,
             len: size,
         };
-        let publishing = Publishing::new(tx, &self.op, self.blob.as_ref(), owner)?;
+        let publish_plan = PublishPlan::new(tx, &self.op, self.blob.as_ref(), owner)?;
         let copy_plan = policies.owed(bucket, &Candidate::new(&self.key, &self.attributes, size));
         let debts = self
             .blob
@@ -106,19 +106,19 @@ impl Apply for PutObject {
             is_marker: false,
             size,
             etag: &self.etag,
-            of_parts: 0,
+            former_part_bytes: 0,
             parts: None,
             attributes: &self.attributes,
             lock,
-            is_owed: !debts.is_empty(),
+            has_pending_copies: !debts.is_empty(),
             logged: self.origin.logs(self.event()),
         };
         let mut writes = Writes::new();
-        let publication = publishing.add_to(&mut writes);
+        let publish_checks = publish_plan.add_to(&mut writes);
         writes.extend(debts);
-        let mut changed = write::replace(tx, writing, current, &new, writes).await?;
-        publication.check(tx, &mut changed).await?;
-        Ok(published(bucket, writing.head, new.version_id, &self.etag))
+        let mut changed = write::replace(tx, target, current, &new, writes).await?;
+        publish_checks.check(tx, &mut changed).await?;
+        Ok(published(bucket, target.head, new.version_id, &self.etag))
     }
 }
 
@@ -152,18 +152,18 @@ impl Apply for Staged<PutObject> {
             part_number: None,
             len: write.size,
         };
-        let publishing = Publishing::new(tx, &put.op, blob, owner)?;
+        let publish_plan = PublishPlan::new(tx, &put.op, blob, owner)?;
         let object = Candidate::new(&put.key, &put.attributes, write.size);
         let early = staging
             .policies
             .early_destinations(&staging.bucket, &object);
         let mut writes = Writes::new();
-        let publication = publishing.add_to(&mut writes);
+        let publish_checks = publish_plan.add_to(&mut writes);
         if let Some(blob) = blob {
             writes.extend(early.new_blob(blob, tx.now_ms()));
         }
         let (mut changed, staged) = staging.finish(tx, write, writes).await?;
-        publication.check(tx, &mut changed).await?;
+        publish_checks.check(tx, &mut changed).await?;
         Ok(staged)
     }
 }
@@ -177,10 +177,10 @@ impl PutObject {
         }
     }
 
-    /// Returns the object's size: the blob's length, or `taken_len` if that is set.
+    /// Returns the object's size: the blob's length, or `prefix_len` if that is set.
     pub(crate) fn size(&self) -> Result<u64> {
         let blob_len = self.blob.as_ref().map_or(0, NewBlob::content_len);
-        match self.taken_len {
+        match self.prefix_len {
             None => Ok(blob_len),
             Some(taken) if (1..=blob_len).contains(&taken) => Ok(taken),
             Some(taken) => Err(MetadataError::Corrupt(format!(
@@ -239,27 +239,27 @@ impl CopyObject {
             &self.bucket,
             [locks::share_blobs_of(source)],
         );
-        let key = LockKey::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
+        let key = LockKey::new(&self.bucket, &self.key, LockScope::All).add_to(tx, &mut reads);
         let source_row = reads.add(read);
         let slices = reads.add(live_slices(source));
         let policies = Policies::of_write(tx, &self.bucket, &class).map(|read| reads.add(read));
-        let can_not_share = tx
+        let sharing_conflict = tx
             .has_regions()
-            .then(|| reads.add(copying::table::can_not_share(source, &self.bucket)));
+            .then(|| reads.add(copying::table::sharing_conflict(source, &self.bucket)));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let mut opened = LockedState::read(&mut rows, bucket, key)?;
+        let mut locked = LockedState::read(&mut rows, bucket, key)?;
         if limit != HistoryLimit::Enforced {
-            opened.bucket.mode.ignore_history_limit();
+            locked.bucket.mode.ignore_history_limit();
         }
         let (source_row, slices) = (rows.row(source_row), rows.row(slices));
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
-        if can_not_share.is_some_and(|read| rows.row(read).is_some()) {
+        if sharing_conflict.is_some_and(|read| rows.row(read).is_some()) {
             return Err(MetadataError::SourceChanged);
         }
-        let (bucket, current) = (&opened.bucket, opened.existing.as_ref());
+        let (bucket, current) = (&locked.bucket, locked.existing.as_ref());
         condition::check(&self.condition, current)?;
-        let writing = opened.writing(&self.key)?;
-        let lock = object_lock::of_new(bucket, writing.head, &self.lock)?;
+        let target = locked.target(&self.key)?;
+        let lock = object_lock::of_new(bucket, target.head, &self.lock)?;
         let (source_row, slices) = read_source(tx, source, source_row, slices).await?;
         let uid = Uuid::now_v7();
         let copy_plan = policies.owed(
@@ -269,7 +269,7 @@ impl CopyObject {
         let new = NewVersion {
             attributes: &self.attributes,
             lock,
-            is_owed: !copy_plan.to.is_empty(),
+            has_pending_copies: !copy_plan.to.is_empty(),
             ..NewVersion::copy(bucket, uid, &source_row, &self.origin)
         };
         let taken = StoredBytes::Version(*source);
@@ -281,11 +281,11 @@ impl CopyObject {
             writes.push(layout_checks::check_copied(source, bucket));
         }
         writes.extend(copy_plan.stored(&taken, CopyPriority::Written, tx.now_ms()));
-        let mut changed = write::replace(tx, writing, current, &new, writes).await?;
+        let mut changed = write::replace(tx, target, current, &new, writes).await?;
         sharing.check(&mut changed)?;
         Ok(published(
             bucket,
-            writing.head,
+            target.head,
             new.version_id,
             &source_row.etag,
         ))
@@ -316,10 +316,10 @@ impl Apply for Staged<CopyObject> {
         );
         let source_row = reads.add(versions::by_uid(source));
         let slices = reads.add(live_slices(source));
-        let can_not_share = reads.add(copying::table::can_not_share(source, &copy.bucket));
+        let sharing_conflict = reads.add(copying::table::sharing_conflict(source, &copy.bucket));
         let mut rows = tx.fetch_batch(&reads).await?;
         let staging = staging.read(&mut rows)?;
-        if rows.row(can_not_share).is_some() {
+        if rows.row(sharing_conflict).is_some() {
             return Err(MetadataError::SourceChanged);
         }
         let (source_row, slices) =

@@ -20,13 +20,13 @@ use crate::error::{MetadataError, Result};
 use crate::model::{
     Attributes, Bucket, Bypass, ChangeEvent, LockState, OpId, Version, VersionId, Versioning,
 };
-use crate::objects::lock_key::{BucketRead, KeyRead, Keys, LockKey};
+use crate::objects::lock_key::{BucketRead, KeyRead, LockKey, LockScope};
 use crate::objects::lookup::versions;
 use crate::objects::outcomes::{self, Recorded};
 use crate::objects::publish::{Sharing, live_slices, read_source};
 use crate::objects::versions::dating::LifecycleSchedule;
 use crate::objects::versions::drop_bytes::Disposal;
-use crate::objects::versions::write::{Existing, Head, NewVersion, Writing};
+use crate::objects::versions::write::{ExistingVersion, Head, NewVersion, WriteTarget};
 use crate::objects::versions::{AffectedVersions, KeyChange, Kind};
 use crate::objects::{locks, object_lock};
 use crate::placement::reencode::layout_checks;
@@ -34,7 +34,7 @@ use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
 use crate::regions::{CopyPriority, StoredBytes};
 use crate::snapshots::undo_log::{self, AfterCut};
-use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
+use crate::sql::{FetchedRows, Reads, RowsHandle, Statement, Tx, Writes, values};
 
 #[boxed]
 impl Apply for RenameObject {
@@ -63,7 +63,7 @@ impl Apply for RenameObject {
             [locks::share_blobs_of(&self.source)],
         );
         let mut lock = |key| {
-            let open = LockKey::new(&self.bucket, key, Keys::All);
+            let open = LockKey::new(&self.bucket, key, LockScope::All);
             let current = open.add_to(tx, &mut reads);
             (current, reads.add(open.of_version(Some(&null)).existing()))
         };
@@ -134,7 +134,7 @@ impl RenameObject {
         let bytes = StoredBytes::Version(source.uid);
         let renamed = NewVersion {
             lock: object_lock::of_new(bucket, to.head, &LockState::default())?,
-            is_owed: source.size > 0 && !copy_plan.to.is_empty(),
+            has_pending_copies: source.size > 0 && !copy_plan.to.is_empty(),
             ..NewVersion::copy(bucket, uid, source, &self.origin)
         };
         let no_attributes = Attributes::default();
@@ -142,14 +142,14 @@ impl RenameObject {
         let marker = NewVersion::marker(bucket, &no_attributes, logged);
         let (dating, now) = (LifecycleSchedule::of(tx, bucket).await?, Disposal::Now);
         let creation = Kind::Write(&renamed, to.before(), &dating);
-        let creation = KeyChange::new(tx, to.writing(bucket, &self.key), creation, now)?;
+        let creation = KeyChange::new(tx, to.target(bucket, &self.key), creation, now)?;
         let deletion = match (&from.current, bucket.versioning) {
             (Some(current), Versioning::Unversioned) => {
                 Kind::Remove(current, Bypass::No, self.origin.logs(ChangeEvent::Delete))
             }
             _ => Kind::Write(&marker, from.before(), &dating),
         };
-        let deletion = KeyChange::new(tx, from.writing(bucket, &self.source_key), deletion, now)?;
+        let deletion = KeyChange::new(tx, from.target(bucket, &self.source_key), deletion, now)?;
         quota::check(tx, bucket, creation.growth().plus(deletion.growth())).await?;
         let mut writes = Writes::new();
         let sharing = Sharing::add(
@@ -159,8 +159,8 @@ impl RenameObject {
             &uid,
             tx.now_ms(),
         );
-        let policy = policies.storing(bucket, &source.attributes);
-        if policy.is_some_and(|policy| !policy.treats_alike(&self.source_key, &self.key)) {
+        let policy = policies.storage_policy(bucket, &source.attributes);
+        if policy.is_some_and(|policy| !policy.has_same_rules_for(&self.source_key, &self.key)) {
             writes.push(layout_checks::check_version(&source.uid));
         }
         writes.extend(copy_plan.stored(&bytes, CopyPriority::Written, tx.now_ms()));
@@ -197,17 +197,21 @@ const fn is_repeated([token, request]: [bool; 2]) -> Result<bool> {
 /// A key whose lock is held.
 struct LockedKey {
     head: Head,
-    current: Option<Existing>,
-    null: Option<Existing>,
+    current: Option<ExistingVersion>,
+    null: Option<ExistingVersion>,
 }
 
 impl LockedKey {
-    fn read(rows: &mut Fetched, (key, null): (KeyRead, RowsHandle)) -> Result<Self> {
+    fn read(rows: &mut FetchedRows, (key, null): (KeyRead, RowsHandle)) -> Result<Self> {
         let (head, current) = key.read(rows)?;
         Ok(Self {
             head: head.ok_or(MetadataError::NoSuchBucket)?,
             current,
-            null: rows.row(null).as_ref().map(Existing::read).transpose()?,
+            null: rows
+                .row(null)
+                .as_ref()
+                .map(ExistingVersion::read)
+                .transpose()?,
         })
     }
 
@@ -220,8 +224,8 @@ impl LockedKey {
         }
     }
 
-    const fn writing<'w>(&self, bucket: &'w Bucket, key: &'w [u8]) -> Writing<'w> {
-        Writing {
+    const fn target<'w>(&self, bucket: &'w Bucket, key: &'w [u8]) -> WriteTarget<'w> {
+        WriteTarget {
             bucket,
             key,
             head: self.head,

@@ -6,7 +6,7 @@ use crate::command::PutTags;
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{ChangeEvent, VersionSelector};
-use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
+use crate::objects::lock_key::{BucketRead, LockKey, LockScope, LockedState};
 use crate::objects::lookup::versions;
 use crate::objects::versions::{Edit, KeyChange, Kind};
 use crate::regions::copying::table::Policies;
@@ -31,18 +31,18 @@ impl Apply for PutTags {
         };
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, &self.bucket, None);
-        let open = LockKey::new(&self.bucket, &self.key, Keys::Known);
+        let open = LockKey::new(&self.bucket, &self.key, LockScope::Known);
         let key = open.of_version(self.version.exact()).add_to(tx, &mut reads);
         let policies = Policies::all(tx).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = LockedState::read(&mut rows, bucket, key)?;
+        let locked = LockedState::read(&mut rows, bucket, key)?;
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
         // A delete marker has no tags.
-        let existing = opened.existing.as_ref();
+        let existing = locked.existing.as_ref();
         let existing = existing
             .filter(|existing| !existing.is_marker)
             .ok_or_else(absent)?;
-        let writing = opened.writing(&self.key)?;
+        let target = locked.target(&self.key)?;
         // This read verifies the row. An altered row must not get a new checksum, which would hide
         // the alteration.
         let version = versions::of_uid(tx, &existing.uid).await?;
@@ -53,6 +53,6 @@ impl Apply for PutTags {
             ChangeEvent::PutTags
         };
         let edit = Edit::Tags(&self.tags, &policies, self.origin.logs(event));
-        KeyChange::apply(tx, writing, Kind::Update(&version, edit)).await
+        KeyChange::apply(tx, target, Kind::Update(&version, edit)).await
     }
 }

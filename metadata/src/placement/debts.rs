@@ -6,7 +6,7 @@
 //! - **A debt belongs to a current placement.** It is recorded either by the transaction that
 //!   creates the placement, or later with the blob and the placement locked. In the second case,
 //!   the placement must be unchanged since the damage was seen. A debt whose placement is gone is
-//!   deleted under the blob's lock ([`forget_stale`]).
+//!   deleted under the blob's lock ([`delete_stale`]).
 //! - **A debt ends** when the fragment is durable on the drive that the placement then names.
 //! - **An `unwritten` fragment may still arrive** on its intended drive, because the write that
 //!   gave up on that drive may yet finish. Ending or deleting such a debt therefore records a stray
@@ -79,7 +79,7 @@ pub(crate) fn insertion(
 /// Records debts for the fragments of a new placement whose drives were removed, as
 /// `drives/commands.rs` requires. `numbers` lists the placement's drive numbers in the dialect's
 /// list format.
-pub(crate) fn insert_of_removed<'v>(
+pub(crate) fn insert_for_removed_drives<'v>(
     dialect: Dialect,
     blob: &'v BlobId,
     placement: &'v Placement,
@@ -200,14 +200,14 @@ pub(crate) async fn settle_all(
 /// Deletes the debts of a blob that is no longer live, or of a placement that is gone. Records a
 /// stray wherever a late write may still store a fragment. The caller must have locked the blob's
 /// row.
-pub(crate) async fn forget_stale(tx: &mut Tx<'_>, blob: &BlobId, region: &Region) -> Result<()> {
+pub(crate) async fn delete_stale(tx: &mut Tx<'_>, blob: &BlobId, region: &Region) -> Result<()> {
     for write in stale_removal(tx, blob, region) {
         tx.execute_statement(&write).await?;
     }
     Ok(())
 }
 
-/// Builds the statements of [`forget_stale`], in execution order.
+/// Builds the statements of [`delete_stale`], in execution order.
 pub(crate) fn stale_removal<'v>(
     tx: &Tx<'_>,
     blob: &'v BlobId,
@@ -275,13 +275,13 @@ pub(crate) async fn blobs_with_debts(
             values![after, region.as_str(), limit],
         )
         .await?;
-    let is_cut = rows.len() == limit;
+    let has_more = rows.len() == limit;
     let mut found: Vec<NumberedBlobDebts> = Vec::new();
     for row in &rows {
         let blob = row.blob(0)?;
         let fragment = FragmentDebt {
             index: FragmentIndex(row.small(5)?),
-            meant: None,
+            intended_drive_id: None,
             kind: kind(&row.text(7)?)?,
             created_ms: row.number(8)?,
         };
@@ -294,7 +294,7 @@ pub(crate) async fn blobs_with_debts(
             }
         }
     }
-    if is_cut && found.len() > 1 {
+    if has_more && found.len() > 1 {
         found.pop();
     }
     Ok(found)

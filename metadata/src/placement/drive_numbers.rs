@@ -38,7 +38,7 @@ pub(crate) struct PackedPlacement {
 
 impl PackedPlacement {
     /// Returns whether there is one drive number for each fragment of the layout.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn has_valid_len(&self) -> bool {
         self.drives.len() == usize::from(self.layout.width()) * NUMBER_LEN
     }
 }

@@ -6,7 +6,7 @@
 use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
 
-use crate::cluster::drives::PlacedOn;
+use crate::cluster::drives::DriveFragmentTotals;
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::placement::index::{SetFilter, SetWalk};
@@ -37,8 +37,8 @@ impl Metadata {
             return Ok(None);
         };
         let numbers = &self.inner.drives;
-        let is_strange = |blob| unpack_blob(numbers, blob).is_err();
-        if packed.placed.iter().any(is_strange) {
+        let has_unknown_drive = |blob| unpack_blob(numbers, blob).is_err();
+        if packed.placed.iter().any(has_unknown_drive) {
             // A placement has a drive number that is not cached. It may belong to a drive that
             // another process has just added.
             self.reload_drive_numbers().await?;
@@ -68,7 +68,7 @@ impl Metadata {
         after: Option<BlobId>,
         limit: usize,
     ) -> Result<Vec<BlobLocation>> {
-        let mut walk = PlacementWalk::of_newest();
+        let mut walk = PlacementWalk::from_start();
         walk.after = after;
         match self.next_placements(&walk, limit).await? {
             Some(page) => page.whole(),
@@ -101,9 +101,9 @@ impl Metadata {
     /// # Errors
     /// `Corrupt` if a placement can't be read: it may name the drive.
     #[boxed]
-    pub async fn placed_on(&self, drive: DriveId) -> Result<PlacedOn> {
+    pub async fn placed_on(&self, drive: DriveId) -> Result<DriveFragmentTotals> {
         loop {
-            let mut found = PlacedOn::default();
+            let mut found = DriveFragmentTotals::default();
             let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));
             while !walk.is_at_end() {
                 for set in self.next_sets(&mut walk).await? {

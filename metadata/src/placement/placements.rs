@@ -173,7 +173,7 @@ pub(crate) async fn raise_last_generation(tx: &mut Tx<'_>, fragment: &FragmentId
 }
 
 /// Whether a fragment's blob has a placement of a later generation.
-pub(crate) async fn is_past(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool> {
+pub(crate) async fn is_superseded(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bool> {
     tx.exists(
         "SELECT generation FROM placements \
          WHERE blob_id = $1 AND region = $2 AND generation > $3 LIMIT 1",
@@ -187,7 +187,7 @@ pub(crate) async fn is_past(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<bo
 }
 
 /// Whether a blob has a placement in any region.
-pub(crate) async fn is_anywhere(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
+pub(crate) async fn exists_in_any_region(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     tx.exists(
         "SELECT generation FROM placements WHERE blob_id = $1 LIMIT 1",
         values![blob],
@@ -429,7 +429,7 @@ pub(crate) async fn next_page(
     };
     for row in &rows {
         match read_blob(row, region) {
-            Ok(placed) if placed.2.is_whole() => page.placed.push(placed),
+            Ok(placed) if placed.2.has_valid_len() => page.placed.push(placed),
             // The row is corrupt, but its blob id can be trusted, because the join found the same
             // id in `blobs`.
             _ => page.unreadable.push(row.blob(0)?),

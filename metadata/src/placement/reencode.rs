@@ -79,7 +79,7 @@ pub struct SwitchPlacement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SwitchOutcome {
     /// The new generation is current. The old one is deleted after the grace period.
-    Made,
+    Applied,
     /// Nothing changed: the blob was deleted, its placement has changed, or a written fragment has
     /// lost its reservation. The caller abandons the written fragments.
     Not,
@@ -108,7 +108,7 @@ pub struct LayoutCheck {
     /// Number of times the check was postponed.
     pub attempts: u32,
     /// Whether a copy of the blob to the region is still pending.
-    pub is_owed: bool,
+    pub has_pending_copies: bool,
     /// The blob, if it is live and in the region.
     pub placed: Option<BlobLocation>,
     /// If set, the check only gives the blob the [protection](crate::objects::protection) that this

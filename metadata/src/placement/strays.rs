@@ -39,10 +39,10 @@ use crate::repair::{DueStray, OldCopies, StrayPage};
 use crate::sql::{Column, ListSql, Reads, Row, Statement, Tx, Value, list, values};
 
 /// Number of a removed drive's stray rows that one transaction deletes.
-const FORGOTTEN_AT_ONCE: u64 = 500;
+const DELETE_BATCH_SIZE: u64 = 500;
 
 /// Fragments, each with the number of a drive.
-type OnDrives = BTreeSet<(u32, FragmentId)>;
+type StrayKeys = BTreeSet<(u32, FragmentId)>;
 
 pub(crate) const KEY: &[Column] = &[
     Column::Number("drive_number"),
@@ -69,14 +69,14 @@ fn row_values(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> [Value<'
     [drive, blob, region, generation, index, not_before_ms.into()]
 }
 
-fn key_list(strays: &OnDrives) -> Result<String> {
+fn key_list(strays: &StrayKeys) -> Result<String> {
     list(strays.iter().map(|(drive, fragment)| {
         let (blob, region, generation, index) = listed_fragment(fragment);
         (*drive, blob, region, generation, index)
     }))
 }
 
-fn read_keys(rows: &[Row]) -> Result<OnDrives> {
+fn read_keys(rows: &[Row]) -> Result<StrayKeys> {
     let read = |row: &Row| Ok((row.small(4)?, read_fragment(row)?));
     rows.iter().map(read).collect()
 }
@@ -94,9 +94,9 @@ static RESERVE_ALL: ListSql = ListSql::new(
 /// Reserves drives for fragments of known placements, and returns the reservations that were made.
 /// None is made on a drive that is drained or removed, or where the fragment is doomed and may be
 /// deleted at any moment.
-pub(crate) async fn reserve_all(tx: &mut Tx<'_>, wanted: &OnDrives) -> Result<OnDrives> {
+pub(crate) async fn reserve_all(tx: &mut Tx<'_>, wanted: &StrayKeys) -> Result<StrayKeys> {
     if wanted.is_empty() {
-        return Ok(OnDrives::new());
+        return Ok(StrayKeys::new());
     }
     let (sql, wanted) = (RESERVE_ALL.text(tx.dialect()), key_list(wanted)?);
     let not_before_ms = tx.garbage_not_before_ms();
@@ -111,9 +111,9 @@ static TAKE_ALL: ListSql = ListSql::new(
 );
 
 /// Applies [`take_reservation`] to each entry, and returns the reservations that were taken.
-pub(crate) async fn take_reservations(tx: &mut Tx<'_>, wanted: &OnDrives) -> Result<OnDrives> {
+pub(crate) async fn take_reservations(tx: &mut Tx<'_>, wanted: &StrayKeys) -> Result<StrayKeys> {
     if wanted.is_empty() {
-        return Ok(OnDrives::new());
+        return Ok(StrayKeys::new());
     }
     let (sql, wanted) = (TAKE_ALL.text(tx.dialect()), key_list(wanted)?);
     let rows = tx.fetch(sql, values![&wanted]).await?;
@@ -154,7 +154,7 @@ pub(crate) async fn take_reservation(
 }
 
 /// Records a fragment that was found on a drive, and returns whether it was not recorded yet.
-pub(crate) async fn note_found(
+pub(crate) async fn record_found_fragment(
     tx: &mut Tx<'_>,
     drive: u32,
     fragment: &FragmentId,
@@ -284,7 +284,7 @@ pub(crate) fn expire_later_generations<'v>(
 }
 
 /// Returns a blob's strays in all regions, except the doomed ones.
-pub(crate) async fn undoomed(tx: &mut Tx<'_>, blob: &BlobId) -> Result<OnDrives> {
+pub(crate) async fn undoomed_of_blob(tx: &mut Tx<'_>, blob: &BlobId) -> Result<StrayKeys> {
     let sql = "SELECT blob_id, region, generation, fragment_index, drive_number FROM strays \
                WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 AND doomed = 0";
     read_keys(&tx.fetch(sql, values![blob]).await?)
@@ -425,7 +425,7 @@ pub(crate) async fn delete_batch_of_drive(tx: &mut Tx<'_>, drive: u32) -> Result
         .fetch_one(
             "SELECT blob_id FROM strays WHERE drive_number = $1 \
              ORDER BY drive_number, blob_id LIMIT 1 OFFSET $2",
-            values![drive, FORGOTTEN_AT_ONCE - 1],
+            values![drive, DELETE_BATCH_SIZE - 1],
         )
         .await?;
     let Some(last) = last else {

@@ -19,7 +19,7 @@ pub struct PlacementWalk {
 
 impl PlacementWalk {
     /// Creates a walk that visits each blob once, with its current placement.
-    pub const fn of_newest() -> Self {
+    pub const fn from_start() -> Self {
         Self {
             after: None,
             unreadable: 0,
@@ -27,11 +27,11 @@ impl PlacementWalk {
     }
 
     /// Creates a walk that starts at the blob `first`, inclusive.
-    pub fn of_newest_from(first: BlobId) -> Self {
+    pub fn starting_at(first: BlobId) -> Self {
         let before = u128::from_be_bytes(*first.as_bytes()).saturating_sub(1);
         Self {
             after: Some(BlobId::from_bytes(before.to_be_bytes())),
-            ..Self::of_newest()
+            ..Self::from_start()
         }
     }
 
@@ -71,7 +71,7 @@ impl PlacementPage {
 
     /// Whether a blob's placement in this page is unreadable, so that no conclusion may be drawn
     /// about its fragments.
-    pub fn hides(&self, blob: BlobId) -> bool {
+    pub fn is_unreadable(&self, blob: BlobId) -> bool {
         self.unreadable.contains(&blob)
     }
 

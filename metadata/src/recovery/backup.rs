@@ -14,14 +14,14 @@ pub(crate) mod restore;
 
 pub use access::{AccessPlan, NewerState, Revocations, plan_access};
 pub use manifest::{Manifest, ManifestPiece, ManifestSeal, Manifests};
-pub use restore::{Restore, RestoreError, RestoreInto, Restored, restore};
+pub use restore::{Restore, RestoreError, RestoreTarget, Restored, restore};
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use uuid::Uuid;
 
 /// Default time for which a backup protects the data that it refers to.
-pub const BACKUP_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const DEFAULT_BACKUP_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The record of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

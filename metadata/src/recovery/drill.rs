@@ -163,11 +163,11 @@ pub(crate) trait Source: Send {
 
     /// The journal's next entries, in the order of their stamps (the numbers that order the
     /// changes). `None` at its end.
-    async fn replay(&mut self) -> Result<Option<Vec<Replayed>>, DrillError>;
+    async fn replay(&mut self) -> Result<Option<Vec<ReplayedChange>>, DrillError>;
 }
 
 /// One row change from the journal.
-pub(crate) struct Replayed {
+pub(crate) struct ReplayedChange {
     pub(crate) change: Change,
     /// Whether the change may have been committed after the drill began.
     pub(crate) is_recent: bool,

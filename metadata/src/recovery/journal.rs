@@ -92,7 +92,7 @@ impl JournalConfig {
 
 /// Returns the number of drives that must record the journal's end, so that it cannot be restored
 /// from the others. Blocks on the disks.
-pub fn notices_needed(size: &JournalSize, file_stores: &[Arc<dyn FileStore>]) -> usize {
+pub fn notice_quorum(size: &JournalSize, file_stores: &[Arc<dyn FileStore>]) -> usize {
     let (survey, drives) = (survey::Survey::take(file_stores), file_stores.iter());
     let notice = survey.newest_notice().filter(|it| !it.is_end());
     let drives = drives.map(|file_store| file_store.drive()).collect();

@@ -148,7 +148,7 @@ impl Cause {
 
     /// Whether the operator must name the point explicitly to continue without its state, because
     /// the loss may be large and was probably not intended.
-    pub const fn needs_naming(self) -> bool {
+    pub const fn needs_explicit_discard(self) -> bool {
         matches!(self, Self::OldDatabase | Self::Truncated | Self::Drill)
     }
 }

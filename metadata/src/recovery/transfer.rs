@@ -3,7 +3,7 @@
 //!
 //! A copy has no effect by itself. The store's data folder records which database is in use, and
 //! the caller changes that record atomically once the copy is durable. Until then, a copy in
-//! PostgreSQL is marked as unused ([`CopyOf`]) and may be replaced by a newer copy.
+//! PostgreSQL is marked as unused ([`CopyMarker`]) and may be replaced by a newer copy.
 //!
 //! Each move raises the *epoch*, a number that the drives record too. The old database, and its
 //! journal on the drives, therefore can't be mistaken for the new one.
@@ -24,7 +24,7 @@ use holdfast_types::ClusterId;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use uuid::Uuid;
 
-use self::chunks::Chunks;
+use self::chunks::ImageProducer;
 use crate::engine::postgres::Hosts;
 use crate::engine::sole_server::refuse_users;
 use crate::error::{MetadataError, OpenError};
@@ -39,7 +39,7 @@ pub struct Transfer {
     /// The cluster that owns the metadata.
     pub cluster: ClusterId,
     /// The newest epoch recorded on the drives.
-    pub on_drives: u64,
+    pub drives_epoch: u64,
     /// The progress counters.
     pub rows: Rows,
 }
@@ -107,7 +107,7 @@ pub enum TransferError {
 /// A marker in `meta` for a copy that its store does not use yet. It identifies the store and the
 /// copied state as `CLUSTER EPOCH GROUP`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct CopyOf {
+struct CopyMarker {
     cluster: ClusterId,
     epoch: u64,
     group: u64,
@@ -116,7 +116,7 @@ struct CopyOf {
 /// The name of the marker's row in `meta`.
 pub(crate) const COPY: &str = "unserved_copy";
 
-impl CopyOf {
+impl CopyMarker {
     fn text(self) -> String {
         format!("{} {} {}", self.cluster, self.epoch, self.group)
     }
@@ -153,12 +153,12 @@ pub fn into_postgres<'a>(
         schema::migrate_postgres(&mut connection).await?;
         let (image, chunks) = read(from, transfer).await?;
         let header = image.header();
-        let ours = CopyOf {
+        let ours = CopyMarker {
             cluster: transfer.cluster,
             epoch: header.epoch,
             group: header.group,
         };
-        let epoch = transfer.on_drives.max(header.epoch) + 1;
+        let epoch = transfer.drives_epoch.max(header.epoch) + 1;
         let mut transaction = connection
             .begin_with("BEGIN ISOLATION LEVEL READ COMMITTED")
             .await?;
@@ -169,7 +169,7 @@ pub fn into_postgres<'a>(
             Err(error) => return Err(chunks.reason(error).await.into()),
         };
         for (name, value) in [("cluster_epoch", epoch.to_string()), (COPY, ours.text())] {
-            sqlx::query(SET)
+            sqlx::query(UPSERT_META)
                 .bind(name)
                 .bind(value)
                 .execute(&mut *transaction)
@@ -200,13 +200,13 @@ pub fn into_sqlite<'a>(
     transfer: &'a Transfer,
 ) -> BoxFuture<'a, Result<Copied, TransferError>> {
     Box::pin(async move {
-        let fresh = database.with_added_extension("moving");
-        remove_database(&fresh)?;
-        let mut connection = create_unsynced(&fresh).await?;
+        let new_database = database.with_added_extension("moving");
+        remove_database(&new_database)?;
+        let mut connection = create_unsynced(&new_database).await?;
         schema::migrate_sqlite(&mut connection).await?;
         let (image, chunks) = read(from, transfer).await?;
         let position = Position {
-            epoch: transfer.on_drives.max(image.header().epoch) + 1,
+            epoch: transfer.drives_epoch.max(image.header().epoch) + 1,
             group: image.header().group + 1,
             mark: Uuid::now_v7(),
         };
@@ -221,7 +221,7 @@ pub fn into_sqlite<'a>(
             ("cluster_epoch", position.epoch.to_string()),
             ("last_group", position.text()),
         ] {
-            sqlx::query(SET)
+            sqlx::query(UPSERT_META)
                 .bind(name)
                 .bind(value)
                 .execute(&mut *transaction)
@@ -233,7 +233,7 @@ pub fn into_sqlite<'a>(
         transaction.commit().await?;
         connection.close().await?;
         let database = database.to_owned();
-        let set_aside = tokio::task::spawn_blocking(move || put_in_place(&fresh, &database))
+        let set_aside = tokio::task::spawn_blocking(move || put_in_place(&new_database, &database))
             .await
             .map_err(io::Error::other)??;
         let rows = info.tables.iter().map(|table| table.1).sum();
@@ -245,7 +245,7 @@ pub fn into_sqlite<'a>(
     })
 }
 
-const SET: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
+const UPSERT_META: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
 /// Expires all leases and unregisters all processes, which have stopped. Lease generations are
@@ -262,11 +262,11 @@ impl Transfer {
 async fn read(
     from: &Metadata,
     transfer: &Transfer,
-) -> Result<(ImageReader, Chunks), TransferError> {
+) -> Result<(ImageReader, ImageProducer), TransferError> {
     let [copied, all] = &*transfer.rows.0;
     copied.store(0, Ordering::Relaxed);
     all.store(from.count_rows().await?, Ordering::Relaxed);
-    let (chunks, bytes) = Chunks::of(from.image(Some(transfer.cluster), None).await?);
+    let (chunks, bytes) = ImageProducer::of(from.image(Some(transfer.cluster), None).await?);
     let image = tokio::task::spawn_blocking(move || ImageReader::new(Box::new(bytes)));
     match image.await.map_err(io::Error::other)? {
         Ok(image) => Ok((image, chunks)),
@@ -282,7 +282,7 @@ pub(crate) const IS_USED: &str = "SELECT EXISTS (SELECT 1 FROM settings) OR EXIS
 /// content.
 async fn clear_older_copy(
     connection: &mut PgConnection,
-    ours: CopyOf,
+    ours: CopyMarker,
 ) -> Result<(), TransferError> {
     let is_used: bool = sqlx::query_scalar(IS_USED)
         .fetch_one(&mut *connection)
@@ -294,7 +294,7 @@ async fn clear_older_copy(
         .bind(COPY)
         .fetch_optional(&mut *connection)
         .await?;
-    let copy = copy.and_then(|text| CopyOf::parse(&text));
+    let copy = copy.and_then(|text| CopyMarker::parse(&text));
     if !copy.is_some_and(|copy| copy.may_be_replaced_by(ours)) {
         return Err(TransferError::NotEmpty);
     }
@@ -343,11 +343,12 @@ pub fn set_aside<'a>(
             return Err(TransferError::Newer { ours, theirs });
         }
         // Another store may have left the same database at the same epoch.
-        let taken: Vec<String> = sqlx::query_scalar("SELECT nspname::text FROM pg_namespace")
-            .fetch_all(&mut *transaction)
-            .await?;
+        let schema_names: Vec<String> =
+            sqlx::query_scalar("SELECT nspname::text FROM pg_namespace")
+                .fetch_all(&mut *transaction)
+                .await?;
         let (mut name, mut number) = (format!("holdfast_left_{theirs}"), 1);
-        while taken.contains(&name) {
+        while schema_names.contains(&name) {
             number += 1;
             name = format!("holdfast_left_{theirs}_{number}");
         }
@@ -397,17 +398,17 @@ mod tests {
 
     #[test]
     fn only_an_older_copy_of_the_same_store_is_replaced() {
-        let copy = CopyOf {
+        let copy = CopyMarker {
             cluster: ClusterId::from_bytes([7; 16]),
             epoch: 2,
             group: 9,
         };
-        assert_eq!(CopyOf::parse(&copy.text()), Some(copy));
-        assert_eq!(CopyOf::parse("7 2"), None);
+        assert_eq!(CopyMarker::parse(&copy.text()), Some(copy));
+        assert_eq!(CopyMarker::parse("7 2"), None);
         assert!(copy.may_be_replaced_by(copy));
-        assert!(copy.may_be_replaced_by(CopyOf { group: 10, ..copy }));
-        assert!(!copy.may_be_replaced_by(CopyOf { group: 8, ..copy }));
+        assert!(copy.may_be_replaced_by(CopyMarker { group: 10, ..copy }));
+        assert!(!copy.may_be_replaced_by(CopyMarker { group: 8, ..copy }));
         let cluster = ClusterId::from_bytes([8; 16]);
-        assert!(!copy.may_be_replaced_by(CopyOf { cluster, ..copy }));
+        assert!(!copy.may_be_replaced_by(CopyMarker { cluster, ..copy }));
     }
 }

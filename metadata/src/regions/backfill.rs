@@ -18,7 +18,7 @@ use holdfast_types::Region;
 use crate::error::Result;
 use crate::model::{Attributes, Bucket, BucketId};
 use crate::objects::locks::transaction_id;
-use crate::objects::lookup::versions::stored_after;
+use crate::objects::lookup::versions::versions_and_kept_after;
 use crate::regions::copying::table::Policies;
 use crate::regions::demand::table::has_full_copy;
 use crate::regions::destinations::{Candidate, may_copy_to};
@@ -130,7 +130,8 @@ pub(crate) async fn scan_page(
     let policies = Policies::fetch(tx).await?;
     // Consider every policy that names the region, not only the bucket's, because an object can
     // select any policy as its storage class.
-    let may_need_copies = |bucket: &&Bucket| may_copy_to(policies.naming(region), bucket, region);
+    let may_need_copies =
+        |bucket: &&Bucket| may_copy_to(policies.with_region(region), bucket, region);
     let (mut page, mut found_bytes) = (Vec::new(), 0);
     if let Some(bucket) = bucket.filter(may_need_copies) {
         page = next_versions(tx, region, scan, limit).await?;
@@ -179,7 +180,7 @@ async fn next_versions(
          WHERE slices.owner = versions.uid AND NOT ",
             has_full_copy!("slices.blob_id", "$5"),
             ") FROM ",
-            stored_after!("$1", "$2", "$3", "$4"),
+            versions_and_kept_after!("$1", "$2", "$3", "$4"),
             " AS versions ORDER BY key, sequence DESC"
         ),
         values![scan.bucket.0, key, *sequence, limit, region.as_str()],

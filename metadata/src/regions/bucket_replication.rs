@@ -74,7 +74,7 @@ pub(crate) async fn set_outage(
     let mut bucket = buckets::commands::lock_exclusive(tx, &bucket).await?;
     bucket.replication.waived.retain(|it| *it != region);
     if outage == Outage::Continue {
-        let down = lock_down(tx, &region).await?;
+        let down = lock_region_down_row(tx, &region).await?;
         down.ok_or(MetadataError::SourceChanged)?;
         bucket.replication.waived.push(region.clone());
     }
@@ -133,7 +133,7 @@ impl Apply for SetRegionState {
 
 /// Returns since when a region is down, and locks the row so that it stays down until the
 /// transaction ends.
-async fn lock_down(tx: &mut Tx<'_>, region: &Region) -> Result<Option<u64>> {
+async fn lock_region_down_row(tx: &mut Tx<'_>, region: &Region) -> Result<Option<u64>> {
     let sql = "SELECT since_ms FROM regions_down WHERE name = $1 FOR UPDATE";
     let row = tx.fetch_one(sql, values![region.as_str()]).await?;
     row.map(|row| row.number(0)).transpose()

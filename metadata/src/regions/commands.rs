@@ -93,7 +93,7 @@ pub(crate) async fn cancel_pending_copy(
     let mut statements = vec![locks::exclusive_blob(blob), blobs::locked_state(blob)];
     statements.push(attempts::promote(tx, &listed, region));
     statements.extend(demand::table::cancel(blob, region));
-    tx.fetch_in_turn(&statements).await?;
+    tx.run_sequentially(&statements).await?;
     copying::table::cancel_if_unneeded(tx, blob, region).await
 }
 
@@ -110,14 +110,14 @@ impl Apply for CancelUnwantedCopies {
     type Outcome = Option<BlobId>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>> {
-        tx.fetch_in_turn(&[locks::Lock::policy(&self.policy).share()])
+        tx.run_sequentially(&[locks::Lock::policy(&self.policy).share()])
             .await?;
-        copying::table::cancel_unwanted_copies(tx, &self.region, self.after, AT_ONCE).await
+        copying::table::cancel_unwanted_copies(tx, &self.region, self.after, BATCH_SIZE).await
     }
 }
 
 /// Number of rows that one transaction examines.
-const AT_ONCE: usize = 500;
+const BATCH_SIZE: usize = 500;
 
 /// Records which buckets need a backfill scan for a region.
 pub(crate) async fn register_backfills(tx: &mut Tx<'_>, region: Region) -> Result<()> {
@@ -128,11 +128,11 @@ pub(crate) async fn register_backfills(tx: &mut Tx<'_>, region: Region) -> Resul
 async fn restart_backfills_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
     // Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's
     // policy.
-    if is_due_once(tx, "searched_for_classes").await? {
+    if claim_one_time_task(tx, "searched_for_classes").await? {
         backfill::restart_all(tx).await?;
     }
     // Up to 0.22.0 a bucket's storage classes were not recorded.
-    if is_due_once(tx, "searched_for_copied_classes").await? {
+    if claim_one_time_task(tx, "searched_for_copied_classes").await? {
         backfill::restart_without_safe_points(tx).await?;
     }
     Ok(())
@@ -140,7 +140,7 @@ async fn restart_backfills_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
 
 /// Returns true only the first time that it is called with `setting` in this store. It stores the
 /// setting to remember that.
-async fn is_due_once(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
+async fn claim_one_time_task(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
     if settings::queries::setting(tx, setting).await?.is_some() {
         return Ok(false);
     }

@@ -86,7 +86,7 @@ pub fn destinations<'p>(
         }
     }
     let selects = |policy: &&Policy| {
-        policy.filters.is_empty() || policy.filters.iter().any(|it| passes(it, object))
+        policy.filters.is_empty() || policy.filters.iter().any(|it| matches_filter(it, object))
     };
     for policy in policies.into_iter().filter(selects) {
         for named in &policy.regions {
@@ -162,11 +162,11 @@ impl BucketReplication {
 impl ReplicationRule {
     fn matches(&self, object: &Candidate<'_>) -> bool {
         let times = self.from_ms.zip(object.written_ms);
-        times.is_none_or(|(from, written)| written >= from) && passes(&self.filter, object)
+        times.is_none_or(|(from, written)| written >= from) && matches_filter(&self.filter, object)
     }
 }
 
-fn passes(filter: &ObjectFilter, object: &Candidate<'_>) -> bool {
+fn matches_filter(filter: &ObjectFilter, object: &Candidate<'_>) -> bool {
     let Attributes {
         tags,
         storage_class,

@@ -12,7 +12,7 @@
 //! **Lag is tracked per key, not per version.** A key may be overwritten faster than it is copied.
 //! The oldest fallback that is pending for a region is therefore kept and copied like a version.
 //! Fallbacks between it and the current version are skipped. Each skipped fallback passes its age
-//! and deadline to the next pending version ([`pass_on_age`]) before its own pending copies may be
+//! and deadline to the next pending version ([`transfer_backlog_age`]) before its own pending copies may be
 //! deleted.
 //!
 //! A fallback's *successor* is the version that replaced it. A region's *backlog* is its pending
@@ -43,7 +43,7 @@ macro_rules! is_in_use {
 }
 
 /// Whether a region has a fallback of the same key that is later than the row `kept`.
-macro_rules! has_later {
+macro_rules! has_later_fallback {
     ($region:literal) => {
         concat!(
             "EXISTS (SELECT 1 FROM fallbacks AS later WHERE later.bucket_id = kept.bucket_id \
@@ -74,7 +74,7 @@ macro_rules! is_pending {
         concat!(
             $crate::regions::fallbacks::lacks_current!($region),
             " AND NOT ",
-            $crate::regions::fallbacks::has_later!($region)
+            $crate::regions::fallbacks::has_later_fallback!($region)
         )
     };
 }
@@ -83,7 +83,7 @@ macro_rules! is_pending {
 /// that is unreadable in every region is skipped. It could never be copied, and would block the
 /// later fallbacks of its key.
 ///
-/// `CASE` fixes the evaluation order. `has_later!` reads all later fallbacks of the key, so it must
+/// `CASE` fixes the evaluation order. `has_later_fallback!` reads all later fallbacks of the key, so it must
 /// run for only a few.
 macro_rules! is_next_to_copy {
     ($region:literal) => {
@@ -128,7 +128,7 @@ macro_rules! fallback_columns {
     };
 }
 pub(crate) use {
-    fallback_columns, has_later, is_in_use, is_next_to_copy, is_of_fallback, is_pending,
+    fallback_columns, has_later_fallback, is_in_use, is_next_to_copy, is_of_fallback, is_pending,
     lacks_current,
 };
 
@@ -181,7 +181,7 @@ macro_rules! is_latest_in {
             "CASE WHEN ",
             is_complete!("kept.uid", $region),
             " THEN NOT ",
-            has_later!($region),
+            has_later_fallback!($region),
             " ELSE FALSE END"
         )
     };
@@ -191,7 +191,7 @@ macro_rules! is_latest_in {
 pub(crate) async fn keep_reason(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<KeepReason>> {
     // The query returns 1 for `Backlog`, 2 for `SingleCopy` and 0 if the fallback is not needed.
     // `unowed_ms` is the time since which no copy has been pending.
-    let lately_ms = tx.now_ms().saturating_sub(SINGLE_COPY_RETENTION_MS);
+    let retention_start_ms = tx.now_ms().saturating_sub(SINGLE_COPY_RETENTION_MS);
     let row = tx
         .fetch_one(
             concat!(
@@ -225,7 +225,7 @@ pub(crate) async fn keep_reason(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Ke
                  AND successor.version_id = 'null' AND successor.is_marker = 0 \
                  WHERE kept.uid = $1 AND kept.ended = 0"
             ),
-            values![uid, lately_ms],
+            values![uid, retention_start_ms],
         )
         .await?;
     Ok(match row.map(|row| row.number(0)).transpose()? {
@@ -263,7 +263,7 @@ pub(crate) async fn postpone(
 /// The age goes to the next version and not to the newest. On a frequently overwritten key, the
 /// newest version is replaced before it is copied, so the age would be passed on forever. If the
 /// region already has a later fallback, the search stops there and nothing is passed on.
-pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
+pub(crate) async fn transfer_backlog_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
     if mutant::active(Mutant::ForgetBacklogAge) {
         return Ok(());
     }

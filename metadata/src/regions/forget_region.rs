@@ -15,14 +15,14 @@ use holdfast_types::{BlobId, Region};
 
 use crate::error::Result;
 use crate::regions::intact::is_held;
-use crate::regions::{Forgotten, demand};
+use crate::regions::{ForgetProgress, demand};
 use crate::snapshots::safe_points;
 use crate::sql::{Dialect, Tx, values};
 
 /// Waits for the transactions that are recording placements. Later transactions see that the
 /// region's drives were removed, so no placement can appear in a range that [`forget_region`] has
 /// passed.
-pub(crate) async fn await_publishers(tx: &mut Tx<'_>) -> Result<()> {
+pub(crate) async fn wait_for_placement_writers(tx: &mut Tx<'_>) -> Result<()> {
     if tx.dialect() == Dialect::Postgres {
         // New writes queue behind this lock request, so keep the wait short.
         tx.execute("SET LOCAL lock_timeout = '3s'", values![])
@@ -39,20 +39,20 @@ pub(crate) async fn forget_region(
     tx: &mut Tx<'_>,
     region: Region,
     after: Option<BlobId>,
-) -> Result<Forgotten> {
+) -> Result<ForgetProgress> {
     let region = region.as_str();
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
     let page = tx
         .fetch(
             "SELECT DISTINCT blob_id FROM placements WHERE region = $1 AND blob_id > $2 \
              ORDER BY blob_id LIMIT $3",
-            values![region, after, AT_ONCE],
+            values![region, after, BATCH_SIZE],
         )
         .await?;
     let last = page.last().map(|row| row.blob(0)).transpose()?;
-    let is_cut = page.len() == AT_ONCE;
+    let has_more = page.len() == BATCH_SIZE;
     // The last page also covers all ids after its last blob.
-    let end = match (&last, is_cut) {
+    let end = match (&last, has_more) {
         (Some(last), true) => last.as_bytes().to_vec(),
         _ => vec![0xff; 17],
     };
@@ -99,7 +99,7 @@ pub(crate) async fn forget_region(
     ] {
         tx.execute(sql, values![region, after, &end]).await?;
     }
-    if !is_cut {
+    if !has_more {
         for sql in [
             "DELETE FROM region_searches WHERE region = $1",
             "DELETE FROM journal_regions WHERE region = $1",
@@ -118,12 +118,12 @@ pub(crate) async fn forget_region(
             tx.execute(sql, values![region]).await?;
         }
     }
-    Ok(Forgotten {
+    Ok(ForgetProgress {
         blobs: page.len() as u64,
         lost,
-        next: last.filter(|_| is_cut),
+        next: last.filter(|_| has_more),
     })
 }
 
 /// Number of blobs per transaction.
-const AT_ONCE: usize = 500;
+const BATCH_SIZE: usize = 500;

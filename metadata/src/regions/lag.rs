@@ -20,7 +20,7 @@ use crate::error::Result;
 use crate::regions::copying::table::Policies;
 use crate::regions::queries::region;
 use crate::regions::{
-    Backfill, Lag, Lags, MAX_LOST_COUNTED, MissedObjective, Unsearched, objectives,
+    Backfill, Lag, Lags, MAX_LOST_COUNTED, MissedObjective, PendingBackfill, objectives,
 };
 use crate::sql::{Dialect, Row, Tx, values};
 
@@ -41,7 +41,7 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, limit: u64) -> Result<L
     let damage = damaged::all(tx, limit / DAMAGE_COST).await?;
     let backlog_rows = backlog(pending::all(tx, limit).await?, &damage, as_of_ms)?;
     if !damage.incomplete.is_empty() {
-        unsearched.extend(every_bucket(tx, &damage.incomplete).await?);
+        unsearched.extend(all_buckets_as_unscanned(tx, &damage.incomplete).await?);
     }
     Ok(Lags {
         as_of_ms,
@@ -129,12 +129,15 @@ fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<La
 
 /// Reports every bucket as unsearched in `regions`, whose damage was not fully examined. Any bucket
 /// may lack copies there.
-async fn every_bucket(tx: &mut Tx<'_>, regions: &BTreeSet<Region>) -> Result<Vec<Unsearched>> {
+async fn all_buckets_as_unscanned(
+    tx: &mut Tx<'_>,
+    regions: &BTreeSet<Region>,
+) -> Result<Vec<PendingBackfill>> {
     let sql = "SELECT name FROM buckets ORDER BY name";
     let (rows, mut all) = (tx.fetch(sql, values![]).await?, Vec::new());
     for region in regions {
         for row in &rows {
-            all.push(Unsearched {
+            all.push(PendingBackfill {
                 region: region.clone(),
                 bucket: row.text(0)?,
                 versions: 0,
@@ -146,11 +149,11 @@ async fn every_bucket(tx: &mut Tx<'_>, regions: &BTreeSet<Region>) -> Result<Vec
 }
 
 /// Estimates the progress of a backfill. `backfill_row` is [`Pending::backfill_row`].
-fn backfill(owed_bytes: u64, backfill_row: &Row, now_ms: u64) -> Result<Option<Backfill>> {
-    let (1.., Some(began_ms)) = (owed_bytes, backfill_row.optional_number(1)?) else {
+fn backfill(pending_bytes: u64, backfill_row: &Row, now_ms: u64) -> Result<Option<Backfill>> {
+    let (1.., Some(began_ms)) = (pending_bytes, backfill_row.optional_number(1)?) else {
         return Ok(None);
     };
-    let found_bytes = backfill_row.number(0)?.max(owed_bytes);
+    let found_bytes = backfill_row.number(0)?.max(pending_bytes);
     let (searched, versions) = (
         backfill_row.number(3)?,
         backfill_row.optional_number(4)?.unwrap_or(0),
@@ -160,7 +163,7 @@ fn backfill(owed_bytes: u64, backfill_row: &Row, now_ms: u64) -> Result<Option<B
         // Extrapolate from the scanned part to the rest of the bucket.
         false => scaled(found_bytes, versions.max(searched), searched).unwrap_or(found_bytes),
     };
-    let copied_bytes = found_bytes - owed_bytes;
+    let copied_bytes = found_bytes - pending_bytes;
     let left_ms = scaled(
         now_ms.saturating_sub(began_ms),
         total_bytes - copied_bytes,
@@ -217,7 +220,7 @@ async fn missed(
 
 /// Returns the buckets with an unfinished backfill scan for a region that a policy or their own
 /// rules name.
-async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>> {
+async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<PendingBackfill>> {
     let (policies, with_rules) = (
         Policies::fetch(tx).await?,
         buckets::queries::buckets_with_replication(tx).await?,
@@ -249,7 +252,7 @@ async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>> {
         for row in rows {
             let (bucket, versions) = (row.text(0)?, row.number(1)?);
             if by_policies.contains(region) || by_rules.contains(&(region, &bucket)) {
-                unsearched.push(Unsearched {
+                unsearched.push(PendingBackfill {
                     region: region.clone(),
                     bucket,
                     versions,

@@ -20,9 +20,10 @@ use crate::regions::commands::{
 };
 use crate::regions::copying::table::CopyPlan;
 use crate::regions::fallbacks::commands::review_fallback;
-use crate::regions::forget_region::{await_publishers, forget_region};
+use crate::regions::forget_region::{forget_region, wait_for_placement_writers};
 use crate::regions::{
-    CommitRequirement, ExposedPage, Forgotten, Lags, PendingCursor, PendingVersion, fallbacks, lag,
+    CommitRequirement, ExposedPage, ForgetProgress, Lags, PendingCursor, PendingVersion, fallbacks,
+    lag,
 };
 
 /// Regions. All of these methods fail with `Unavailable` or `Database` if the database cannot be
@@ -41,8 +42,8 @@ impl Metadata {
 
     /// Where a live blob is: its newest placement in each region that has one.
     #[boxed]
-    pub async fn everywhere(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
-        let packed = run_query!(self.reader, queries::everywhere(blob))?;
+    pub async fn placements_in_all_regions(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
+        let packed = run_query!(self.reader, queries::placements_in_all_regions(blob))?;
         self.named(|numbers| {
             packed
                 .iter()
@@ -151,9 +152,13 @@ impl Metadata {
     /// # Errors
     /// The call is safe to repeat.
     #[boxed]
-    pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
+    pub async fn forget_region(
+        &self,
+        region: Region,
+        after: Option<BlobId>,
+    ) -> Result<ForgetProgress> {
         if after.is_none() {
-            run_command!(self, await_publishers())?;
+            run_command!(self, wait_for_placement_writers())?;
         }
         let unfinished = forgetting_setting(&region);
         let forgotten = run_command!(self, forget_region(region, after))?;
@@ -266,7 +271,7 @@ impl Metadata {
     /// Scans a batch of a bucket's versions after a key and sequence, for those with bytes that
     /// only `region` has.
     #[boxed]
-    pub async fn only_in(
+    pub async fn versions_only_in(
         &self,
         region: &Region,
         bucket: BucketId,
@@ -275,7 +280,7 @@ impl Metadata {
         let after = after.unwrap_or_default();
         run_query!(
             self.reader,
-            queries::only_in(region, bucket, &after, MAX_ROWS)
+            queries::versions_only_in(region, bucket, &after, MAX_ROWS)
         )
     }
 

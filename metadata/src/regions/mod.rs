@@ -193,7 +193,7 @@ pub struct Lags {
     /// The backlog per region and bucket. Empty backlogs are omitted.
     pub owed: Vec<Lag>,
     /// The buckets and regions for which the missing older objects are not known yet.
-    pub unsearched: Vec<Unsearched>,
+    pub unsearched: Vec<PendingBackfill>,
     /// The regions and buckets of `owed` that have a copy which is damaged beyond its parity.
     pub damaged: std::collections::BTreeSet<(Region, String)>,
     /// The regions and buckets that have ever missed an objective.
@@ -230,7 +230,7 @@ pub struct PendingVersion {
 /// The result of one step in giving up (*forgetting*) a region, which removes the records of one
 /// page of its blobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Forgotten {
+pub struct ForgetProgress {
     /// Number of blobs in the page.
     pub blobs: u64,
     /// Number of those blobs that no other region has.
@@ -265,7 +265,7 @@ pub struct StoredVersion {
 
 /// A bucket whose backfill scan for a region has not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unsearched {
+pub struct PendingBackfill {
     /// The region.
     pub region: Region,
     /// The bucket's name.

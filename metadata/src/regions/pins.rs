@@ -105,7 +105,7 @@ pub async fn create_pin(tx: &mut Tx<'_>, key: PinKey, seconds: u64) -> Result<Pi
         name,
         ..
     } = &key;
-    let bucket = buckets::commands::lock_for_publish(tx, &key.bucket).await?;
+    let bucket = buckets::commands::lock_shared(tx, &key.bucket).await?;
     let refuse = |reason: String| {
         Err(MetadataError::Conflict(format!(
             "bucket {} {reason}",
@@ -186,9 +186,7 @@ impl Progress {
 /// `NoSuchBucket`.
 #[command]
 pub async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
-    let id = key.id(buckets::commands::lock_for_publish(tx, &key.bucket)
-        .await?
-        .id);
+    let id = key.id(buckets::commands::lock_shared(tx, &key.bucket).await?.id);
     let sql = "UPDATE pins SET expires_ms = 0 WHERE pin_id = $1 AND expires_ms > $2";
     let now_ms = tx.now_ms();
     Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)

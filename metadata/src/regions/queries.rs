@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::error::{MetadataError, Result};
 use crate::handle::MAX_ROWS;
 use crate::model::BucketId;
-use crate::objects::lookup::versions::stored_after;
+use crate::objects::lookup::versions::versions_and_kept_after;
 use crate::placement::blob_list;
 use crate::placement::placements::{self, PackedBlob};
 use crate::regions::intact::{is_damaged_copy, is_held, is_readable, protects};
@@ -48,7 +48,10 @@ pub async fn regions(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>> {
 }
 
 /// Returns a live blob's newest placement in each region that has one, ordered by region name.
-pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<PackedBlob>> {
+pub(crate) async fn placements_in_all_regions(
+    tx: &mut Tx<'_>,
+    blob: BlobId,
+) -> Result<Vec<PackedBlob>> {
     let rows = tx
         .fetch(
             "SELECT placements.region, blobs.len, placements.generation, placements.layout, \
@@ -87,7 +90,7 @@ pub(crate) async fn unmet_requirements(
         .map(|(it, names)| (it, reads.add(lacking(it, names))))
         .collect();
     let mut rows = tx.fetch_batch(&reads).await?;
-    let mut unkept = Vec::new();
+    let mut unmet = Vec::new();
     for (requirement, lacking) in checks {
         for row in rows.take(lacking) {
             if requirement
@@ -100,11 +103,11 @@ pub(crate) async fn unmet_requirements(
             if row.number(1)? > 0 {
                 return Err(MetadataError::Lost);
             }
-            unkept.push(requirement.clone());
+            unmet.push(requirement.clone());
             break;
         }
     }
-    Ok(unkept)
+    Ok(unmet)
 }
 
 /// Selects the parts with a blob in too few of the requirement's regions. `names` lists those
@@ -300,7 +303,7 @@ pub async fn lost_versions(
 
 /// Scans a page of a bucket's versions for those with bytes that only `region` has. Regions that
 /// are declared down do not count, because they may never return.
-pub(crate) async fn only_in(
+pub(crate) async fn versions_only_in(
     tx: &mut Tx<'_>,
     region: &Region,
     bucket: BucketId,
@@ -318,7 +321,7 @@ pub(crate) async fn only_in(
                 ") = 1 THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
                 is_readable!("slices.blob_id"),
                 ") THEN 2 ELSE 1 END AS BIGINT) FROM ",
-                stored_after!("$2", "$3", "$4", "$5"),
+                versions_and_kept_after!("$2", "$3", "$4", "$5"),
                 " AS versions ORDER BY key, sequence DESC"
             ),
             values![region.as_str(), bucket.0, &after.0, after.1, limit],

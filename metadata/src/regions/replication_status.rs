@@ -76,7 +76,7 @@ pub(crate) async fn read(
     let mut has_arrived =
         version.size == 0 || wanted.iter().all(|to| durable_in.contains(&to.region));
     if has_arrived && let Some(group) = row.optional_uuid(2)? {
-        has_arrived = !groups::table::is_owed(tx, bucket.id, &group).await?;
+        has_arrived = !groups::table::has_pending_copies(tx, bucket.id, &group).await?;
     }
     Ok(Some(match has_arrived {
         true => Replication::Completed,

@@ -156,7 +156,7 @@ pub struct BlobAudit {
     /// Whether a garbage row queues the blob for the sweep.
     pub is_garbage: bool,
     /// Whether the operation that published the blob was recorded as never having happened.
-    pub is_denied: bool,
+    pub has_aborted_outcome: bool,
     /// Whether another region has the blob, or it was lost with another region.
     pub is_elsewhere: bool,
     /// Whether the blob was lost with a region and a version still refers to it.
@@ -188,7 +188,7 @@ pub struct FragmentAudit {
     /// write it or it awaits deletion.
     pub is_stray: bool,
     /// Whether a debt records that the fragment was being written to that drive.
-    pub is_owed_there: bool,
+    pub is_debt_target: bool,
 }
 
 /// The user-visible names of an object version.

@@ -31,7 +31,7 @@ use crate::sql::{ListSql, Tx, values};
 pub(crate) struct ReserveAll(pub(crate) Vec<ReserveTargets>);
 
 /// A fragment on the drive with this number.
-type OnDrive = (u32, FragmentId);
+type StrayKey = (u32, FragmentId);
 
 fn fragment(
     blob: BlobId,
@@ -55,12 +55,12 @@ impl Apply for ReserveAll {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Reservation>> {
         let locked = placements::lock_all(tx, self.0.iter().map(|it| it.blob).collect()).await?;
-        let mut requests: Vec<Option<Vec<OnDrive>>> = Vec::with_capacity(self.0.len());
+        let mut requests: Vec<Option<Vec<StrayKey>>> = Vec::with_capacity(self.0.len());
         let mut allowed = BTreeSet::new();
         for request in &self.0 {
             let Some(drives) = locked.drives(request.blob, &request.region, request.generation)
             else {
-                debts::forget_stale(tx, &request.blob, &request.region).await?;
+                debts::delete_stale(tx, &request.blob, &request.region).await?;
                 requests.push(None);
                 continue;
             };
@@ -79,8 +79,8 @@ impl Apply for ReserveAll {
             requests.push(Some(targets));
         }
         let reserved = strays::reserve_all(tx, &allowed).await?;
-        let result = |targets: Option<Vec<OnDrive>>| match targets {
-            Some(all) => Reservation::Made(all.iter().map(|it| reserved.contains(it)).collect()),
+        let result = |targets: Option<Vec<StrayKey>>| match targets {
+            Some(all) => Reservation::Applied(all.iter().map(|it| reserved.contains(it)).collect()),
             None => Reservation::Gone,
         };
         Ok(requests.into_iter().map(result).collect())
@@ -107,7 +107,7 @@ pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Se
             .drives(request.blob, &request.region, request.generation)
             .is_none()
         {
-            debts::forget_stale(tx, &request.blob, &request.region).await?;
+            debts::delete_stale(tx, &request.blob, &request.region).await?;
             counts.push(None);
             continue;
         }
@@ -134,7 +134,7 @@ pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Se
     }
     let mut accepted = changes.iter().map(|it| it.is_accepted);
     let result = |count: Option<usize>| match count {
-        Some(count) => Settlement::Made(accepted.by_ref().take(count).collect()),
+        Some(count) => Settlement::Applied(accepted.by_ref().take(count).collect()),
         None => Settlement::Gone,
     };
     Ok(counts.into_iter().map(result).collect())
@@ -145,7 +145,7 @@ pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Se
 /// is not marked for deletion. That reservation is consumed here.
 async fn decide(tx: &mut Tx<'_>, locked: &LockedPlacements, changes: &mut [Change]) -> Result<()> {
     let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
-    let removed = drives::commands::removed_of(tx, targets).await?;
+    let removed = drives::commands::removed_among(tx, targets).await?;
     let (mut fragments, mut filled, mut moves) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for change in changes.iter_mut() {

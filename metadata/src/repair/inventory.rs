@@ -44,7 +44,7 @@ pub enum FragmentClass {
         elsewhere: Option<DriveId>,
     },
     /// The fragment is not needed, and has now been recorded as a stray.
-    Noted,
+    NewStray,
     /// The fragment is not needed, and was already recorded as a stray.
     Known,
 }

@@ -49,7 +49,7 @@ impl Metadata {
                 .map(|(blob, fragments)| {
                     let fragments = fragments.iter().map(|(fragment, intended)| {
                         Ok(FragmentDebt {
-                            meant: numbers.drive(*intended)?,
+                            intended_drive_id: numbers.drive(*intended)?,
                             ..*fragment
                         })
                     });
@@ -152,7 +152,7 @@ impl Metadata {
     /// A blob's strays in all regions, except the doomed ones.
     #[boxed]
     pub async fn strays_of(&self, blob: BlobId) -> Result<Vec<Stray>> {
-        let numbered = run_query!(self.reader, strays::undoomed(&blob))?;
+        let numbered = run_query!(self.reader, strays::undoomed_of_blob(&blob))?;
         self.named(|numbers| {
             let mut all = Vec::new();
             for (number, fragment) in numbered.iter().cloned() {

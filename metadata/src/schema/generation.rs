@@ -9,7 +9,7 @@
 use super::Dialect;
 
 /// The tables whose rows gateways cache. A change to any of them replaces the token.
-const WATCHED: [&str; 11] = [
+const WATCHED_TABLES: [&str; 11] = [
     "access_keys",
     "accounts",
     "backups",
@@ -50,10 +50,10 @@ pub(super) fn statements(dialect: Dialect) -> String {
          ON CONFLICT (name) DO NOTHING"
     )];
     match dialect {
-        Dialect::Sqlite => statements.extend(WATCHED.into_iter().flat_map(sqlite_triggers)),
+        Dialect::Sqlite => statements.extend(WATCHED_TABLES.into_iter().flat_map(sqlite_triggers)),
         Dialect::Postgres => {
             statements.push(POSTGRES_FUNCTION.to_owned());
-            statements.extend(WATCHED.map(postgres_trigger));
+            statements.extend(WATCHED_TABLES.map(postgres_trigger));
         }
     }
     statements.join(";\n")

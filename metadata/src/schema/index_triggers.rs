@@ -7,7 +7,7 @@ use super::Dialect;
 
 /// Table, event, and the row that names the blob. On PostgreSQL the tables are locked in the order
 /// in which commands write them.
-const WATCHED: [(&str, &str, &str); 6] = [
+const WATCHED_EVENTS: [(&str, &str, &str); 6] = [
     ("blobs", "UPDATE OF state", "NEW"),
     ("placements", "INSERT", "NEW"),
     ("placements", "UPDATE OF layout, drives", "NEW"),
@@ -25,7 +25,7 @@ const POSTGRES_FUNCTION: &str = "\
 
 /// The statements that create the triggers.
 pub(super) fn statements(dialect: Dialect) -> String {
-    let triggers = WATCHED.map(|(table, event, row)| {
+    let triggers = WATCHED_EVENTS.map(|(table, event, row)| {
         let verb = event.split(' ').next().unwrap_or(event).to_lowercase();
         let body = match dialect {
             Dialect::Sqlite => {

@@ -10,7 +10,7 @@ pub(crate) mod journal_triggers;
 pub(crate) mod own_tables;
 pub(crate) mod vacuum;
 
-use holdfast_types::release::{OLDEST_PEER, OURS, at_least};
+use holdfast_types::release::{CURRENT_RELEASE, OLDEST_PEER, at_least};
 use sqlx::AssertSqlSafe;
 
 use crate::cluster::upgrade::SILENT_PROCESS_TIMEOUT_MS;
@@ -357,7 +357,7 @@ macro_rules! migrate_within {
                 tracing::info!(version = step.version, "migrated the metadata schema");
                 for (name, value) in [
                     ("schema_version", step.version.to_string()),
-                    (own_tables::RECORDED, own_tables::record(step.version)),
+                    (own_tables::TABLES_ROW, own_tables::record(step.version)),
                     (
                         "oldest_binary",
                         newer(found_oldest, step.oldest_binary).to_owned(),
@@ -383,7 +383,7 @@ migrate_within!(
     sqlx::SqliteConnection,
     Dialect::Sqlite,
     None::<&'static str>,
-    has_no_others
+    prepare_sqlite_migration
 );
 migrate_within!(
     migrate_within_postgres,
@@ -394,7 +394,10 @@ migrate_within!(
 );
 
 /// SQLite needs no exclusion, because only the process that owns its folder can open it.
-async fn has_no_others(_: &mut sqlx::SqliteConnection, _: bool) -> Result<(), OpenError> {
+async fn prepare_sqlite_migration(
+    _: &mut sqlx::SqliteConnection,
+    _: bool,
+) -> Result<(), OpenError> {
     Ok(())
 }
 
@@ -480,7 +483,11 @@ fn check_rows(rows: &[(String, String)]) -> Result<u64, OpenError> {
         let row = rows.iter().find(|row| row.0 == name);
         row.map(|row| row.1.as_str())
     };
-    check(found("schema_version"), found("oldest_binary"), OURS)
+    check(
+        found("schema_version"),
+        found("oldest_binary"),
+        CURRENT_RELEASE,
+    )
 }
 
 /// Returns the schema version (0 for an empty database), if the binary version `binary_version` may
@@ -524,7 +531,11 @@ mod tests {
     fn steps_are_in_order_without_a_gap() {
         for (index, step) in STEPS.iter().enumerate() {
             assert_eq!(step.version, index as u64 + 1);
-            assert!(at_least(OURS, step.oldest_binary), "{}", step.version);
+            assert!(
+                at_least(CURRENT_RELEASE, step.oldest_binary),
+                "{}",
+                step.version
+            );
         }
     }
 

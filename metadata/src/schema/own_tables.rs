@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::STEPS;
 
 /// The row of `meta` that lists the tables, separated by spaces.
-pub(crate) const RECORDED: &str = "tables";
+pub(crate) const TABLES_ROW: &str = "tables";
 
 /// Tables that are rebuilt from the others or hold transient state. Images and journals omit them.
 pub(crate) const DERIVED: [&str; 9] = [
@@ -41,7 +41,7 @@ pub(crate) fn as_of(version: u64) -> BTreeSet<&'static str> {
     names.chain(["meta"]).collect()
 }
 
-/// The value of [`RECORDED`] at `version`.
+/// The value of [`TABLES_ROW`] at `version`.
 pub(super) fn record(version: u64) -> String {
     Vec::from_iter(as_of(version)).join(" ")
 }

@@ -36,7 +36,7 @@ pub enum BaseDenies {
 /// policies, or ignores their Deny statements.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Stored {
+pub(super) enum StoredDenies {
     Followed,
     Copied(Vec<Base>),
     Dropped,
@@ -49,7 +49,7 @@ pub(crate) struct Base {
     pub(crate) tags: BTreeMap<String, String>,
 }
 
-impl Stored {
+impl StoredDenies {
     pub(super) const fn choice(&self) -> BaseDenies {
         match self {
             Self::Followed | Self::Copied(_) => BaseDenies::Keep,
@@ -87,13 +87,13 @@ pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> 
             });
         }
         match row.optional_json(2)? {
-            Some(Stored::Followed) => {}
-            Some(Stored::Copied(mut copied)) => {
+            Some(StoredDenies::Followed) => {}
+            Some(StoredDenies::Copied(mut copied)) => {
                 copied.retain(|it| !bases.contains(it));
                 bases.extend(copied);
                 break;
             }
-            Some(Stored::Dropped) | None => break,
+            Some(StoredDenies::Dropped) | None => break,
         }
     }
     Ok(bases)
@@ -102,7 +102,7 @@ pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> 
 /// Edits the Deny statements copied into a detached fork's setting, so that they no longer exempt
 /// `former`, the ARN of a deleted or renamed user or role. Returns `None` if none exempted it.
 pub(crate) fn without_exemptions_of(setting: &str, former: &str) -> Option<String> {
-    let Stored::Copied(mut bases) = serde_json::from_str(setting).ok()? else {
+    let StoredDenies::Copied(mut bases) = serde_json::from_str(setting).ok()? else {
         return None;
     };
     let mut is_changed = false;
@@ -112,7 +112,9 @@ pub(crate) fn without_exemptions_of(setting: &str, former: &str) -> Option<Strin
             is_changed = true;
         }
     }
-    json(&Stored::Copied(bases)).ok().filter(|_| is_changed)
+    json(&StoredDenies::Copied(bases))
+        .ok()
+        .filter(|_| is_changed)
 }
 
 /// Copies the bases' policies into the fork's setting. The caller holds the fork's lock
@@ -122,14 +124,14 @@ pub(super) async fn copy(tx: &mut Tx<'_>, fork: BucketId) -> Result<()> {
     if bases.is_empty() {
         return Ok(());
     }
-    Stored::Copied(bases).write(tx, fork).await
+    StoredDenies::Copied(bases).write(tx, fork).await
 }
 
 pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> Result<()> {
     if denies == BaseDenies::Drop {
-        return Stored::Dropped.write(tx, fork).await;
+        return StoredDenies::Dropped.write(tx, fork).await;
     }
-    Stored::Followed.write(tx, fork).await
+    StoredDenies::Followed.write(tx, fork).await
 }
 
 /// Changes the setting of a fork. A detached fork can only drop the Deny statements.

@@ -81,7 +81,7 @@ pub(crate) struct CopyStep {
     before: Option<Progress>,
     /// The progress after this step. `None` if the snapshot is then complete.
     after: Option<Progress>,
-    lacking: Vec<Version>,
+    missing_objects: Vec<Version>,
 }
 
 /// Plans the next step of one pending snapshot copy of the bucket. Returns `None` if there is none.
@@ -103,7 +103,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Cop
         region: region(&row, 0)?,
         before: row.optional_json(3)?,
         after: Some(Progress::default()),
-        lacking: Vec::new(),
+        missing_objects: Vec::new(),
     };
     if let Some(progress) = &step.before {
         let (objects, next) = next_objects(
@@ -114,11 +114,11 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Cop
             OBJECTS_AT_ONCE,
         )
         .await?;
-        step.lacking = lacking(tx, &step.region, objects).await?;
+        step.missing_objects = missing_objects(tx, &step.region, objects).await?;
         let is_checking = progress.is_checking;
         step.after = match next {
             _ if is_checking
-                && !step.lacking.is_empty()
+                && !step.missing_objects.is_empty()
                 && !mutant::active(Mutant::SnapshotCompleteWhenQueued) =>
             {
                 Some(progress.clone())
@@ -158,8 +158,12 @@ pub(super) async fn next_objects(
 }
 
 /// Returns the objects for which the region lacks some bytes.
-async fn lacking(tx: &mut Tx<'_>, region: &Region, objects: Vec<Version>) -> Result<Vec<Version>> {
-    static LACKING: ListSql = ListSql::new(
+async fn missing_objects(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    objects: Vec<Version>,
+) -> Result<Vec<Version>> {
+    static MISSING_OBJECTS: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
         concat!(
             "SELECT uid FROM listed WHERE (SELECT 1 WHERE ",
@@ -167,7 +171,7 @@ async fn lacking(tx: &mut Tx<'_>, region: &Region, objects: Vec<Version>) -> Res
             ") IS NULL"
         ),
     );
-    selected_by(tx, &LACKING, region, objects).await
+    selected_by(tx, &MISSING_OBJECTS, region, objects).await
 }
 
 /// Keeps the objects whose `uid` the statement returns. In the statement, `$1` lists all uids and
@@ -253,6 +257,6 @@ impl Apply for CopyStep {
         if after.is_none() {
             request_review(tx, id).await?;
         }
-        queue(tx, &bucket, &self.region, &self.lacking).await
+        queue(tx, &bucket, &self.region, &self.missing_objects).await
     }
 }

@@ -5,7 +5,7 @@
 //!    it.
 //! 2. The caller waits for the running [`writers`], which may have read an older cut and are then
 //!    ordered before it.
-//! 3. [`Confirm`] makes the cut readable.
+//! 3. [`ConfirmCuts`] makes the cut readable.
 //!
 //! A *point* is a client's reference to a past state: a snapshot's name, a time or a safe point. A
 //! *safe point* is the newest cut of a bucket whose objects have all reached a region. A history
@@ -24,7 +24,7 @@ use crate::sql::{Dialect, Reads, Statement, Tx, values};
 
 /// Minimum age of a time at which a bucket can be read. A cut with an earlier time may still be
 /// committing, so a read of a more recent time might not be repeatable.
-const SETTLE_MS: u64 = 10_000;
+const MIN_READ_AGE_MS: u64 = 10_000;
 
 /// A cut of a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,7 @@ macro_rules! is_users_cut {
              AND snapshots.cut = ",
             $cuts,
             ".cut AND NOT (",
-            $crate::snapshots::safe_points::recover::is_loss_point!(),
+            $crate::snapshots::safe_points::recover::is_loss_snapshot!(),
             ") LIMIT 1) IS NOT NULL OR ",
             $crate::snapshots::cuts::is_used_by_job!($cuts),
             ")"
@@ -86,7 +86,7 @@ macro_rules! is_users_cut {
 /// safe point, and of a cut that is being checked to become one. It is also true of a *loss
 /// snapshot*, a safe point that was saved when an operator gave up a region. The later cuts that
 /// existed at that time match too, because they may have newer objects that survived.
-macro_rules! is_point {
+macro_rules! is_recovery_cut {
     ($cuts:literal) => {
         concat!(
             "((SELECT 1 FROM safe_points WHERE safe_points.bucket_id = ",
@@ -104,7 +104,7 @@ macro_rules! is_point {
             ".cut AND snapshots.created_ms >= ",
             $cuts,
             ".confirmed_ms) AND ",
-            $crate::snapshots::safe_points::recover::is_loss_point!(),
+            $crate::snapshots::safe_points::recover::is_loss_snapshot!(),
             " LIMIT 1) IS NOT NULL)"
         )
     };
@@ -116,12 +116,12 @@ macro_rules! next_cut {
     ($skips:literal) => {
         concat!(
             "COALESCE((SELECT later.cut FROM cuts AS later WHERE later.bucket_id = cuts.bucket_id AND later.cut > cuts.cut \
-             AND NOT (", $skips, " AND ", $crate::snapshots::cuts::is_point!("later"), " AND NOT ",
+             AND NOT (", $skips, " AND ", $crate::snapshots::cuts::is_recovery_cut!("later"), " AND NOT ",
             $crate::snapshots::cuts::is_users_cut!("later"), ") ORDER BY later.cut LIMIT 1), $2)"
         )
     };
 }
-pub(crate) use {is_point, is_used_by_job, is_users_cut, next_cut};
+pub(crate) use {is_recovery_cut, is_used_by_job, is_users_cut, next_cut};
 
 /// Adds a cut. The caller must have locked `history`, and must save it afterwards.
 pub(super) async fn insert(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<Cut> {
@@ -146,10 +146,10 @@ pub(crate) async fn writers(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec
 
 /// Confirms cuts whose writers have ended, together with all earlier cuts of their buckets. The
 /// cuts are sorted by bucket.
-pub(crate) struct Confirm(pub(crate) Vec<Cut>);
+pub(crate) struct ConfirmCuts(pub(crate) Vec<Cut>);
 
 #[boxed]
-impl Apply for Confirm {
+impl Apply for ConfirmCuts {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
@@ -169,7 +169,7 @@ impl Apply for Confirm {
                 values![cut.bucket.0],
             ));
         }
-        tx.fetch_in_turn(&writes).await
+        tx.run_sequentially(&writes).await
     }
 }
 
@@ -204,7 +204,7 @@ async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64> 
             "bucket {name} has no history window, so only its snapshots can be read: see `holdfast admin history set`"
         ));
     };
-    if at_ms.saturating_add(SETTLE_MS) > tx.now_ms() {
+    if at_ms.saturating_add(MIN_READ_AGE_MS) > tx.now_ms() {
         return outside(format!(
             "{at} is not yet 10 seconds in the past. Times are in UTC"
         ));
@@ -246,7 +246,7 @@ pub(super) async fn drop_unneeded(
         " FROM cuts WHERE bucket_id = $1 AND cut < $3 AND NOT ",
         is_users_cut!("cuts"),
         " AND NOT ",
-        is_point!("cuts"),
+        is_recovery_cut!("cuts"),
         " ORDER BY cut LIMIT $4"
     );
     // Each dropped cut schedules a check of the undo log up to the next cut. If history has a size

@@ -78,7 +78,7 @@ pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Resul
     for entry in entries {
         let differs = match (&entry.from, &entry.to) {
             (None, None) => false,
-            (Some(from), Some(to)) if are_alike(from, to) => {
+            (Some(from), Some(to)) if are_equivalent(from, to) => {
                 // The same content was written twice. The two versions still differ if the bytes of
                 // only one were lost with a region.
                 from.uid != to.uid
@@ -95,7 +95,7 @@ pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Resul
 
 /// Compares two objects, ignoring the storage class. A lifecycle transition changes the class of a
 /// version in place, so cuts do not preserve it.
-fn are_alike(a: &Version, b: &Version) -> bool {
+fn are_equivalent(a: &Version, b: &Version) -> bool {
     let compared = |it: &Version| Attributes {
         storage_class: None,
         ..it.attributes.clone()

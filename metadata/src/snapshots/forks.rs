@@ -9,7 +9,7 @@
 use holdfast_macros::boxed;
 use uuid::Uuid;
 
-use super::base_denies::{self, BaseDenies, Stored};
+use super::base_denies::{self, BaseDenies, StoredDenies};
 use super::histories::{self, HistoryRow, request_review};
 use super::view::{MAX_LAYERS, PRESENT, View};
 use super::{Fork, ForkState, Point, cuts, listing, take};
@@ -23,7 +23,7 @@ use crate::identity::NewBucketAccess;
 use crate::identity::access::backup_objects::has_backups;
 use crate::model::{Bucket, BucketId, Bypass, OpId, Origin, Version, VersionSelector};
 use crate::objects::versions::drop_bytes::Disposal;
-use crate::objects::versions::write::{self, NewVersion, Writing};
+use crate::objects::versions::write::{self, NewVersion, WriteTarget};
 use crate::objects::versions::{KeyChange, Kind, slices};
 use crate::objects::{locks, protection};
 use crate::regions::copying::table::Policies;
@@ -52,7 +52,7 @@ impl Apply for CreateFork {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let base = buckets::commands::lock_for_publish(tx, &self.base).await?;
+        let base = buckets::commands::lock_shared(tx, &self.base).await?;
         let create = CreateBucket {
             name: self.name.clone(),
             policy: base.policy.clone(),
@@ -132,7 +132,7 @@ pub(crate) async fn page(
             point: row.text(2)?,
             state: state(row, 3)?,
             objects_done: row.number(4)?,
-            denies: row.optional_json(5)?.as_ref().map(Stored::choice),
+            denies: row.optional_json(5)?.as_ref().map(StoredDenies::choice),
         })
     };
     rows.iter().map(fork).collect()
@@ -184,20 +184,20 @@ impl Apply for Inherit {
             .iter()
             .map(|it| locks::share_blobs_of(&it.uid))
             .collect();
-        tx.fetch_in_turn(&blobs).await?;
+        tx.run_sequentially(&blobs).await?;
         let policies = Policies::fetch(tx).await?;
         for object in &self.objects {
             let mut head = write::lock_key(tx, fork.id, &object.key).await?;
             let sql = "INSERT INTO fork_keys (bucket_id, key) VALUES ($1, $2) ON CONFLICT (bucket_id, key) DO NOTHING";
             if tx.execute(sql, values![fork.id.0, &object.key]).await? > 0 {
                 head.last_modified_ms = object.last_modified_ms;
-                let writing = Writing {
+                let target = WriteTarget {
                     bucket: &fork,
                     key: &object.key,
                     head,
                 };
-                copy_in(tx, writing, object, &policies).await?;
-                protection::strengthen_past(tx, &fork, object).await?;
+                insert_inherited(tx, target, object, &policies).await?;
+                protection::queue_restored_if_underprotected(tx, &fork, object).await?;
             }
         }
         Ok(())
@@ -216,24 +216,24 @@ pub(crate) fn is_inherited(uid: &Uuid) -> bool {
     uid.get_version() == Some(uuid::Version::Custom)
 }
 
-async fn copy_in(
+async fn insert_inherited(
     tx: &mut Tx<'_>,
-    writing: Writing<'_>,
+    target: WriteTarget<'_>,
     object: &Version,
     policies: &Policies,
 ) -> Result<()> {
     let origin = Origin::default();
-    let new = NewVersion::copy(writing.bucket, inherited_uid(), object, &origin);
-    let candidate = Candidate::new(writing.key, &object.attributes, object.size);
+    let new = NewVersion::copy(target.bucket, inherited_uid(), object, &origin);
+    let candidate = Candidate::new(target.key, &object.attributes, object.size);
     let copy_plan = policies.owed(
-        writing.bucket,
+        target.bucket,
         &candidate.written_at(object.last_modified_ms),
     );
     let bytes = StoredBytes::Version(object.uid);
     let mut writes = Writes::new();
     writes.extend(slices::copy(&object.uid, &new.uid));
     writes.extend(copy_plan.stored(&bytes, CopyPriority::Older, tx.now_ms()));
-    let change = KeyChange::new(tx, writing, Kind::Inherit(&new), Disposal::Now)?;
+    let change = KeyChange::new(tx, target, Kind::Inherit(&new), Disposal::Now)?;
     change.run(tx, writes).await.map(drop)
 }
 

@@ -85,7 +85,7 @@ macro_rules! has_users_history {
 pub(crate) use {default_settings, has_users_history};
 
 /// See [`has_users_history!`].
-pub(crate) async fn is_used_by_user(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+pub(crate) async fn has_user_history(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     let sql = concat!("SELECT 1 WHERE ", has_users_history!("$1"));
     tx.exists(sql, values![bucket.0]).await
 }
@@ -174,7 +174,7 @@ pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
 }
 
 /// Switches history on, and returns the bucket with its locked row.
-pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
+pub(super) async fn enable_history(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
     let mut bucket = buckets::commands::lock_exclusive(tx, name).await?;
     bucket.check_allows(Capability::History)?;
     let history = bucket.mode.history.max(HistoryMode::On);
@@ -192,14 +192,14 @@ pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, Hi
 }
 
 /// Turns on the undo log for a bucket's writes.
-pub(crate) struct SwitchOn(pub(crate) String);
+pub(crate) struct EnableHistory(pub(crate) String);
 
 #[boxed]
-impl Apply for SwitchOn {
+impl Apply for EnableHistory {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        switch_on(tx, &self.0).await.map(drop)
+        enable_history(tx, &self.0).await.map(drop)
     }
 }
 
@@ -216,7 +216,7 @@ impl Apply for SetHistory {
     type Outcome = Option<cuts::Cut>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<cuts::Cut>> {
-        let (bucket, mut row) = switch_on(tx, &self.bucket).await?;
+        let (bucket, mut row) = enable_history(tx, &self.bucket).await?;
         if self.expected.as_ref().is_some_and(|it| *it != row.settings) {
             return Err(MetadataError::history_settings_changed());
         }

@@ -20,7 +20,7 @@ use super::cuts::is_users_cut;
 use super::histories::HistoryRow;
 use super::last_state;
 use super::prune::is_needed;
-use super::safe_points::recover::is_loss_point;
+use super::safe_points::recover::is_loss_snapshot;
 use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
@@ -31,7 +31,7 @@ use crate::uploads::release::{self, KeyOrigin};
 pub(super) const UID: &[Column] = &[Column::Bytes("uid")];
 
 /// Number of versions that one step checks.
-const AT_ONCE: usize = 100;
+const VERSIONS_PER_STEP: usize = 100;
 
 /// The version id under which reports list a version that only history holds.
 macro_rules! in_history {
@@ -98,10 +98,10 @@ async fn run_on(tx: &mut Tx<'_>, sql: &'static ListSql, uids: &[Uuid]) -> Result
 
 /// Checks the next versions of a bucket that are due: releases those that history does not refer
 /// to, and counts the others.
-pub(crate) struct CheckKept(pub(crate) BucketId);
+pub(crate) struct CheckKeptVersions(pub(crate) BucketId);
 
 #[boxed]
-impl Apply for CheckKept {
+impl Apply for CheckKeptVersions {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
@@ -122,13 +122,13 @@ impl Apply for CheckKept {
             "SELECT uid, size, is_counted, CAST(CASE WHEN (SELECT 1 FROM history WHERE history.uid = kept.uid LIMIT 1) \
              IS NULL THEN 0 WHEN (SELECT 1 FROM safe_points WHERE bucket_id = $1 LIMIT 1) IS NULL \
              AND (SELECT 1 FROM snapshots WHERE bucket_id = $1 AND ",
-            is_loss_point!(),
+            is_loss_snapshot!(),
             " LIMIT 1) IS NULL THEN 1 WHEN (SELECT 1 FROM history AS held WHERE held.uid = kept.uid AND ",
             is_needed!("held", concat!(" AND ", is_users_cut!("cuts"))),
             " LIMIT 1) IS NULL THEN 2 ELSE 1 END AS BIGINT) FROM kept_versions AS kept \
              WHERE bucket_id = $1 AND is_due = 1 ORDER BY uid LIMIT $2 FOR UPDATE"
         );
-        let rows = tx.fetch(sql, values![self.0.0, AT_ONCE]).await?;
+        let rows = tx.fetch(sql, values![self.0.0, VERSIONS_PER_STEP]).await?;
         // Both arrays are indexed by `is_counted`. `changes` has each total's change in versions
         // and bytes.
         let (mut uids, mut changes): ([Vec<Uuid>; 3], [(i64, i64); 3]) = Default::default();
@@ -140,7 +140,7 @@ impl Apply for CheckKept {
             }
             uids[after].push(row.uuid(0)?);
         }
-        last_state::pass_on(tx, &uids[0]).await?;
+        last_state::copy_to_predecessors(tx, &uids[0]).await?;
         for (sql, uids) in [&DELETE, &COUNT, &COUNT_FOR_POINTS].into_iter().zip(&uids) {
             run_on(tx, sql, uids).await?;
         }
@@ -163,7 +163,7 @@ impl Apply for CheckKept {
     }
 }
 
-impl CheckKept {
+impl CheckKeptVersions {
     /// Hands the versions' slices to the release queue, and does its first step.
     async fn release(&self, tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<()> {
         if uids.is_empty() {
@@ -174,7 +174,7 @@ impl CheckKept {
         let parts: Vec<_> = parts
             .map(|(uid, number)| release::queued_part(&upload, number, uid, tx.now_ms()))
             .collect();
-        tx.fetch_in_turn(&parts).await?;
+        tx.run_sequentially(&parts).await?;
         release::release(tx, &upload, ROWS_AT_ONCE).await.map(drop)
     }
 }

@@ -89,7 +89,7 @@ pub(super) async fn of_version(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Att
 
 /// Preserves the last state of the kept versions that the caller is about to release. The caller
 /// holds the bucket's history row.
-pub(super) async fn pass_on(tx: &mut Tx<'_>, released: &[Uuid]) -> Result<()> {
+pub(super) async fn copy_to_predecessors(tx: &mut Tx<'_>, released: &[Uuid]) -> Result<()> {
     /// Pairs each released version with its key's previous kept version that history still refers
     /// to.
     static PAIRS: ListSql = ListSql::new(

@@ -55,10 +55,10 @@ pub(crate) struct Listing {
     /// The number of rows in the next range.
     rows: usize,
     /// Whether the listing has just met a folder, so that a skip scan should find the next entries.
-    is_among_folders: bool,
+    uses_skip_scan: bool,
     cut: Option<u64>,
     /// Whether the page may end early.
-    pub(crate) may_be_short: bool,
+    pub(crate) may_end_early: bool,
 }
 
 /// All keys that a cut has from `from` up to `until`.
@@ -91,9 +91,9 @@ impl Listing {
             } else {
                 scan.limit + 1
             },
-            is_among_folders: scan.delimiter.is_some(),
+            uses_skip_scan: scan.delimiter.is_some(),
             cut: None,
-            may_be_short: false,
+            may_end_early: false,
         }
     }
 
@@ -104,7 +104,7 @@ impl Listing {
     /// Whether the page ends here, because the rest would cost far more than its entries. Such a
     /// page is never empty, because some clients treat an empty page as the last.
     pub(crate) const fn ends_early(&self) -> bool {
-        self.may_be_short
+        self.may_end_early
             && !self.is_complete()
             && !self.sparse.is_empty()
             && !self.entries.is_empty()
@@ -121,16 +121,16 @@ impl Listing {
             return Err(MetadataError::SourceChanged);
         }
         let (scan, end, mut work) = (scan(query), end_of(&query.prefix), 0);
-        let mut ahead = VecDeque::new();
+        let mut queued_candidates = VecDeque::new();
         while work < ROWS_AT_ONCE
             && !self.ends_early()
             && let Some(mut from) = self.from.take().filter(|from| *from < end)
         {
-            while ahead
+            while queued_candidates
                 .pop_front_if(|it: &mut Candidate| it.is_before(&from))
                 .is_some()
             {}
-            if ahead.is_empty() && self.is_among_folders {
+            if queued_candidates.is_empty() && self.uses_skip_scan {
                 let limit = match self.entries.len() {
                     0 => FIRST_ROWS.min(scan.limit + 1),
                     listed => (scan.limit + 1 - listed).max(FIRST_ROWS.min(scan.limit)),
@@ -138,11 +138,13 @@ impl Listing {
                 work += 4 * limit + 100;
                 match folders::candidates(tx, view, &scan, (&from, &end), limit).await? {
                     Some(found) if found.is_empty() => break,
-                    found => ahead = found.unwrap_or_default(),
+                    found => queued_candidates = found.unwrap_or_default(),
                 }
-                self.is_among_folders = ahead.iter().any(|it| it.is_folder);
+                self.uses_skip_scan = queued_candidates.iter().any(|it| it.is_folder);
             }
-            if let Some(known) = ahead.pop_front_if(|it| !it.is_folder || it.object.is_some()) {
+            if let Some(known) =
+                queued_candidates.pop_front_if(|it| !it.is_folder || it.object.is_some())
+            {
                 let objects = known.object.map(|it| (it.key.clone(), it));
                 self.add(
                     &scan,
@@ -151,7 +153,7 @@ impl Listing {
                 );
                 continue;
             }
-            if let Some(folder) = ahead.front() {
+            if let Some(folder) = queued_candidates.front() {
                 from = from.max(folder.name.clone());
             }
             work += self.rows + 100;
@@ -218,8 +220,8 @@ impl Listing {
         self.add(scan, objects, until.clone());
         let added = self.entries.len() - before;
         let remaining = scan.limit + 1 - self.entries.len();
-        self.is_among_folders = self.from.as_ref().is_some_and(|from| *from > until);
-        self.rows = if self.is_among_folders {
+        self.uses_skip_scan = self.from.as_ref().is_some_and(|from| *from > until);
+        self.rows = if self.uses_skip_scan {
             (added * 2).clamp(2, remaining + 1)
         } else {
             // Estimate the rows for the rest of the page from this density, but grow at most

@@ -16,8 +16,8 @@ use holdfast_types::mutant::{self, Mutant};
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{Bucket, BucketId};
-use crate::snapshots::cuts::{self, Confirm, Cut};
-use crate::snapshots::histories::{self, SetHistory, SwitchOn};
+use crate::snapshots::cuts::{self, ConfirmCuts, Cut};
+use crate::snapshots::histories::{self, EnableHistory, SetHistory};
 use crate::snapshots::named::{self, DeleteSnapshots};
 use crate::snapshots::{
     DiffCursor, History, HistoryError, HistorySettings, KeptVersions, NewSnapshot, Snapshot,
@@ -53,7 +53,7 @@ impl Metadata {
             }
             for name in &new.buckets {
                 if !self.bucket(name).await?.mode.has_history() {
-                    self.run(SwitchOn(name.clone())).await?;
+                    self.run(EnableHistory(name.clone())).await?;
                 }
             }
         }
@@ -70,7 +70,7 @@ impl Metadata {
                 .await?;
         }
         // The cuts are committed, so they are confirmed even if the client has disconnected.
-        self.without_assumption().run(Confirm(cuts)).await
+        self.without_assumption().run(ConfirmCuts(cuts)).await
     }
 
     /// Waits for all transactions that currently hold the lock of one of these buckets.

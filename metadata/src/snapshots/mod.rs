@@ -46,5 +46,7 @@ pub use model::{
 };
 pub use restore::loses_encryption;
 pub use safe_points::advance::{Arrival, DuePoints};
-pub use safe_points::recover::{LaterProtection, LossPoint, Recovered, Recovery, Returned};
-pub use safe_points::{Reach, SafePoint};
+pub use safe_points::recover::{
+    LaterProtection, LossSnapshot, Recovered, Recovery, RestoredObject,
+};
+pub use safe_points::{RegionAvailability, SafePoint};

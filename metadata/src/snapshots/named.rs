@@ -57,7 +57,7 @@ pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
 /// Rejects reserved names. A schedule can't take its snapshot if the name exists, and a recovery
 /// would mistake a snapshot named `loss-TIME` for one that was saved at the loss of a region.
 pub(super) fn check_name(name: &SnapshotName) -> Result<()> {
-    let owner = if name.is_of_schedule() {
+    let owner = if name.is_schedule_name() {
         "schedules"
     } else if safe_points::recover::is_loss_name(name) {
         "`region forget`"
@@ -135,7 +135,7 @@ async fn find(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<(
     ))
 }
 
-fn locked(name: &SnapshotName, until_ms: u64) -> MetadataError {
+fn locked_error(name: &SnapshotName, until_ms: u64) -> MetadataError {
     HistoryError::Locked {
         what: format!("snapshot `{name}`"),
         until_ms,
@@ -174,7 +174,7 @@ pub(super) async fn find_unlocked(
     name: &SnapshotName,
 ) -> Result<Cut> {
     match find(tx, bucket, name).await? {
-        (_, Some(until_ms)) => Err(locked(name, until_ms)),
+        (_, Some(until_ms)) => Err(locked_error(name, until_ms)),
         (cut, None) => Ok(cut),
     }
 }
@@ -196,7 +196,7 @@ pub async fn protect_snapshot(
     let (cut, lock) = find(tx, &bucket, &name).await?;
     if let Some(until_ms) = locked_until_ms {
         if let Some(longer) = lock.filter(|it| *it > until_ms) {
-            return Err(locked(&name, longer));
+            return Err(locked_error(&name, longer));
         }
         check_lock_end(until_ms, tx.now_ms())?;
         let sql = "UPDATE snapshots SET locked_until_ms = $3 WHERE bucket_id = $1 AND name = $2";
@@ -250,12 +250,12 @@ pub(crate) async fn page(
             });
         }
     }
-    subtract_damage(tx, bucket, &mut snapshots).await?;
+    mark_damaged_copies_pending(tx, bucket, &mut snapshots).await?;
     Ok(snapshots)
 }
 
 /// Reports a completed copy as pending again while one of its objects is damaged in the region.
-async fn subtract_damage(
+async fn mark_damaged_copies_pending(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     snapshots: &mut [Snapshot],

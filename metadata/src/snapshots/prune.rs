@@ -12,7 +12,7 @@
 
 use holdfast_macros::boxed;
 
-use super::cuts::{is_point, is_used_by_job, is_users_cut, next_cut};
+use super::cuts::{is_recovery_cut, is_used_by_job, is_users_cut, next_cut};
 use super::histories::HistoryRow;
 use super::{DiffCursor, KeptVersions, SnapshotName, kept, named};
 use crate::engine::apply::Apply;
@@ -199,7 +199,7 @@ pub(crate) async fn freed(
                 "other",
                 concat!(
                     " AND NOT cuts.cut {IN_LIST} AND (NOT ",
-                    is_point!("cuts"),
+                    is_recovery_cut!("cuts"),
                     " OR ",
                     is_users_cut!("cuts"),
                     ")"

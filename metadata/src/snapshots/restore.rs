@@ -355,7 +355,7 @@ impl RestoreStep {
                     return Ok(Err(ENCRYPTED_SINCE.to_owned()));
                 }
                 let read = versions::by_uid(&old.uid);
-                copy_back(tx, bucket, &old, read, origin(ChangeCause::Copy)).await
+                restore_version(tx, bucket, &old, read, origin(ChangeCause::Copy)).await
             }
             None => {
                 let delete = DeleteObject {
@@ -455,7 +455,7 @@ pub fn loses_encryption(earlier: &Attributes, later: &Attributes) -> bool {
 
 /// Copies `old` back to its key. `read` selects the row of `old`, unless only history has it. An
 /// ACL that the bucket no longer allows is not restored.
-pub(super) async fn copy_back(
+pub(super) async fn restore_version(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     old: &Version,
@@ -480,5 +480,5 @@ pub(super) async fn copy_back(
         origin,
     };
     copy.publish(tx, read, HistoryLimit::Ignored).await?;
-    protection::strengthen_past(tx, bucket, old).await
+    protection::queue_restored_if_underprotected(tx, bucket, old).await
 }

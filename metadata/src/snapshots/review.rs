@@ -20,7 +20,7 @@ use crate::model::BucketId;
 use crate::sql::{Tx, values};
 
 /// Maximum number of snapshots or cuts that one review removes per kind.
-const AT_ONCE: usize = 100;
+const MAX_REMOVED_PER_REVIEW: usize = 100;
 
 /// How often a bucket with a window, a feed or a schedule is reviewed.
 const PERIOD_MS: u64 = 10_000;
@@ -30,7 +30,7 @@ const PERIOD_MS: u64 = 10_000;
 pub(crate) enum Work {
     Review,
     Prune,
-    CheckKept,
+    CheckKeptVersions,
     Restore,
     Fork,
     Copy,
@@ -41,7 +41,7 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
     const KINDS: [Work; 6] = [
         Work::Review,
         Work::Prune,
-        Work::CheckKept,
+        Work::CheckKeptVersions,
         Work::Restore,
         Work::Fork,
         Work::Copy,
@@ -89,7 +89,7 @@ impl Apply for Review {
         };
         let mut has_more = false;
         for schedule in &history.settings.schedules {
-            has_more |= expire(tx, &history, schedule).await? == AT_ONCE;
+            has_more |= expire(tx, &history, schedule).await? == MAX_REMOVED_PER_REVIEW;
         }
         if let Some(seconds) = history.settings.window_seconds {
             let horizon_ms = tx.trusted_ms().saturating_sub(seconds * 1000);
@@ -99,7 +99,8 @@ impl Apply for Review {
             // `drop_unneeded` reads the window's start from the table.
             history.save(tx).await?;
         }
-        has_more |= cuts::drop_unneeded(tx, &history, AT_ONCE).await? == AT_ONCE;
+        has_more |= cuts::drop_unneeded(tx, &history, MAX_REMOVED_PER_REVIEW).await?
+            == MAX_REMOVED_PER_REVIEW;
         has_more |= feed::expire(tx, &history).await?;
         let mode = of_id(tx, self.0).await?.map(|it| it.mode);
         let is_outdated = mode.is_some_and(|it| it.is_history_full() != history.is_full())
@@ -129,7 +130,7 @@ async fn expire(tx: &mut Tx<'_>, history: &HistoryRow, schedule: &Schedule) -> R
              AND cut NOT IN (SELECT MAX(cut) FROM snapshot_copies WHERE bucket_id = $1 AND complete_ms IS NOT NULL GROUP BY region) \
              AND cut NOT IN (SELECT MIN(cut) FROM snapshot_copies WHERE bucket_id = $1 AND complete_ms IS NULL GROUP BY region) \
              ORDER BY cut LIMIT $5",
-            values![bucket.0, schedule.every_seconds, schedule.keep, now_ms, AT_ONCE, history.confirmed_cut],
+            values![bucket.0, schedule.every_seconds, schedule.keep, now_ms, MAX_REMOVED_PER_REVIEW, history.confirmed_cut],
         )
         .await?;
     for row in &rows {

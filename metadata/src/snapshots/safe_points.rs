@@ -32,8 +32,8 @@ use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
 use self::advance::Progress;
-use self::recover::Losses;
-use super::cuts::{Cut, is_point};
+use self::recover::LostObjectCuts;
+use super::cuts::{Cut, is_recovery_cut};
 use super::histories::{self, HistoryRow, request_review};
 use super::named::{self, NewSnapshotRow};
 use super::{HistoryError, KeptVersions, SnapshotName};
@@ -44,7 +44,7 @@ use crate::sql::{Row, Tx, values};
 
 /// The regions that have drives, as the worker sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reach {
+pub struct RegionAvailability {
     /// All regions that have drives.
     pub regions: BTreeSet<Region>,
     /// The regions that can't be read, or are declared down.
@@ -138,11 +138,11 @@ pub(crate) async fn all(tx: &mut Tx<'_>, now_ms: u64) -> Result<Vec<SafePoint>> 
             values![now_ms, max_skew_ms, SafePoint::MAX_CHANGES_COUNTED],
         )
         .await?;
-    let losses = Losses::read(tx, !rows.is_empty()).await?;
+    let losses = LostObjectCuts::read(tx, !rows.is_empty()).await?;
     rows.iter().map(|row| read(row, &losses)).collect()
 }
 
-fn read(row: &Row, losses: &Losses) -> Result<SafePoint> {
+fn read(row: &Row, losses: &LostObjectCuts) -> Result<SafePoint> {
     Ok(SafePoint {
         bucket: row.text(0)?,
         bucket_id: BucketId(row.signed(1)?),
@@ -194,7 +194,7 @@ pub(super) async fn recount(tx: &mut Tx<'_>, cut: Cut) -> Result<()> {
         "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) \
          SELECT $1, $2, (SELECT last_cut + 1 FROM histories WHERE bucket_id = $1), $2, $3 \
          FROM cuts WHERE bucket_id = $1 AND cut = $2 AND ",
-        is_point!("cuts"),
+        is_recovery_cut!("cuts"),
         " ON CONFLICT (bucket_id, cut) DO UPDATE SET until_cut = excluded.until_cut, after_cut = $2, after_key = $3"
     );
     let values = values![cut.bucket.0, cut.number, &b""[..]];
@@ -253,7 +253,7 @@ pub(crate) async fn drop_unless_user_history(tx: &mut Tx<'_>, bucket: BucketId) 
     if HistoryRow::lock(tx, bucket).await?.is_none() {
         return Ok(true);
     }
-    if histories::is_used_by_user(tx, bucket).await? {
+    if histories::has_user_history(tx, bucket).await? {
         return Ok(false);
     }
     drop_all(tx, bucket).await.map(|()| true)
@@ -265,7 +265,7 @@ pub(super) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     drop_all(tx, bucket).await?;
     let sql = concat!(
         "SELECT name, cut FROM snapshots WHERE bucket_id = $1 AND COALESCE(locked_until_ms, 0) <= $2 AND ",
-        recover::is_loss_point!()
+        recover::is_loss_snapshot!()
     );
     let now_ms = tx.trusted_ms();
     for row in tx.fetch(sql, values![bucket.0, now_ms]).await? {

@@ -162,10 +162,10 @@ impl Apply for BeginDueCuts {
 /// Begins a cut for each of the bucket's schedules that is due. If there is none, begins one for
 /// the window if that is due. Also sets the time of the next check of the schedules.
 async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
-    let (now_ms, mut is_cut) = (tx.now_ms(), false);
+    let (now_ms, mut has_new_cut) = (tx.now_ms(), false);
     let schedules = history.settings.schedules.clone();
     for schedule in &schedules {
-        if !is_taken(tx, history.bucket, schedule).await? {
+        if !has_current_snapshot(tx, history.bucket, schedule).await? {
             let named = NewSnapshotRow {
                 name: &schedule.name_at(now_ms),
                 locked_until_ms: schedule.lock_seconds.map(|it| now_ms + it * 1000),
@@ -174,7 +174,7 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
             };
             let cut = cuts::insert(tx, history).await?;
             named.insert(tx, cut).await?;
-            (is_cut, history.review_due_ms) = (true, Some(0));
+            (has_new_cut, history.review_due_ms) = (true, Some(0));
         }
     }
     let next_ms = schedules.iter().map(|it| it.interval_ms(now_ms).1).min();
@@ -183,7 +183,7 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
         "SELECT 1 FROM histories WHERE bucket_id = $3 AND ",
         is_window_due!()
     );
-    if !is_cut
+    if !has_new_cut
         && tx
             .exists(sql, values![now_ms, WINDOW_STEP_MS, history.bucket.0])
             .await?
@@ -194,7 +194,11 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
 }
 
 /// Whether the schedule already has a snapshot for its current interval.
-async fn is_taken(tx: &mut Tx<'_>, bucket: BucketId, schedule: &Schedule) -> Result<bool> {
+async fn has_current_snapshot(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    schedule: &Schedule,
+) -> Result<bool> {
     let sql = "SELECT created_ms FROM snapshots WHERE bucket_id = $1 AND every_seconds = $2 ORDER BY cut DESC LIMIT 1";
     let row = tx
         .fetch_one(sql, values![bucket.0, schedule.every_seconds])

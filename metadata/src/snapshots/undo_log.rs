@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::HistoryError;
 use crate::error::{MetadataError, Result};
 use crate::model::Bucket;
-use crate::objects::versions::write::{NewVersion, Writing};
+use crate::objects::versions::write::{NewVersion, WriteTarget};
 use crate::sql::{Row, Statement, Tx, values};
 
 /// The cut that a write is ordered after.
@@ -54,12 +54,12 @@ pub(crate) async fn read_newest(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Afte
 /// already done so. The statement must run under the key's lock, and before those that change the
 /// `visible` version. Returns `None` if the bucket has no history.
 pub(crate) fn record<'w>(
-    writing: &Writing<'w>,
+    target: &WriteTarget<'w>,
     visible: Option<&'w Uuid>,
     cut: AfterCut,
     changed_ms: u64,
 ) -> Option<Statement<'w>> {
-    let Writing { bucket, key, .. } = *writing;
+    let WriteTarget { bucket, key, .. } = *target;
     if !bucket.mode.has_history() {
         return None;
     }

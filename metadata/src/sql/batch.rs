@@ -44,7 +44,7 @@ pub(crate) struct Results<R> {
 }
 
 /// The results of [`Reads`].
-pub(crate) type Fetched = Results<Vec<Row>>;
+pub(crate) type FetchedRows = Results<Vec<Row>>;
 
 /// The results of [`Writes`].
 pub(crate) type Counts = Results<u64>;
@@ -115,7 +115,7 @@ impl<R: Default> Results<R> {
     }
 }
 
-impl Fetched {
+impl FetchedRows {
     /// Takes the row of a statement that returns at most one.
     pub(crate) fn row(&mut self, handle: RowsHandle) -> Option<Row> {
         self.take(handle).pop()
@@ -124,8 +124,8 @@ impl Fetched {
 
 impl Tx<'_> {
     /// Runs the statements as [`Tx::fetch_in_turn`] does.
-    pub(crate) async fn fetch_batch(&mut self, reads: &Reads<'_>) -> Result<Fetched> {
-        reads.results(self.rows_in_turn(&reads.statements).await?)
+    pub(crate) async fn fetch_batch(&mut self, reads: &Reads<'_>) -> Result<FetchedRows> {
+        reads.results(self.fetch_sequentially(&reads.statements).await?)
     }
 
     /// Runs the statements as [`Tx::execute_all`] does.

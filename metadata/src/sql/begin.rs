@@ -52,18 +52,21 @@ impl Tx<'_> {
     ///
     /// Except for the [frequent statements](super::prepared), each is planned every time, so use
     /// this for lookups by key.
-    pub(crate) async fn fetch_in_turn(&mut self, statements: &[Statement<'_>]) -> Result<()> {
-        self.rows_in_turn(statements).await.map(drop)
+    pub(crate) async fn run_sequentially(&mut self, statements: &[Statement<'_>]) -> Result<()> {
+        self.fetch_sequentially(statements).await.map(drop)
     }
 
-    pub(super) fn rows_in_turn<'t>(
+    pub(super) fn fetch_sequentially<'t>(
         &'t mut self,
         statements: &'t [Statement<'t>],
     ) -> BoxFuture<'t, Result<Vec<Vec<Row>>>> {
-        Box::pin(self.fetch_in_turn_now(statements))
+        Box::pin(self.fetch_sequentially_unboxed(statements))
     }
 
-    async fn fetch_in_turn_now(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Vec<Row>>> {
+    async fn fetch_sequentially_unboxed(
+        &mut self,
+        statements: &[Statement<'_>],
+    ) -> Result<Vec<Vec<Row>>> {
         if statements.is_empty() {
             return Ok(Vec::new());
         }
@@ -73,7 +76,7 @@ impl Tx<'_> {
                 results.push(if statement.is_lock {
                     Vec::new()
                 } else {
-                    self.fetch_now(statement.sql, &statement.values).await?
+                    self.fetch_checked(statement.sql, &statement.values).await?
                 });
             }
             return Ok(results);

@@ -40,12 +40,12 @@ pub(crate) struct PreparedWrites(Vec<String>);
 
 pub(super) struct WriteBuffer<'c> {
     prepared: &'c mut PreparedWrites,
-    pending: Vec<Buffered>,
+    pending: Vec<BufferedWrite>,
     /// The server has rejected a buffered statement, so the transaction can't have committed.
     is_rejected: bool,
 }
 
-struct Buffered {
+struct BufferedWrite {
     /// The text of its `PREPARE` after the name.
     definition: String,
     /// The text of its `EXECUTE` after the name.
@@ -93,7 +93,7 @@ impl<'c> Tx<'c> {
         if writes.iter().any(has_key_material) {
             return false;
         }
-        buffer.pending.push(Buffered::new(writes));
+        buffer.pending.push(BufferedWrite::new(writes));
         true
     }
 
@@ -168,9 +168,9 @@ impl WriteBuffer<'_> {
     }
 }
 
-impl Buffered {
+impl BufferedWrite {
     fn new(writes: &[Statement<'_>]) -> Self {
-        let (mut sql, mut values) = statement::together(writes);
+        let (mut sql, mut values) = statement::combine_writes(writes);
         let mut checks = String::from("true");
         for (number, write) in writes.iter().enumerate() {
             let is_trusted = mutant::active(Mutant::TrustAssumedCounts);

@@ -30,7 +30,7 @@ pub(crate) enum Purpose {
 
 /// The rows of a query, and the generation that the same statement found.
 #[derive(Clone)]
-pub(crate) struct Checkable {
+pub(crate) struct RowsWithGeneration {
     pub(super) rows: Vec<Row>,
     generation: Option<Row>,
 }
@@ -83,7 +83,7 @@ impl Tx<'_> {
     }
 
     /// Runs a statement that returns rows, with the check if one is due.
-    pub(super) async fn fetch_now(
+    pub(super) async fn fetch_checked(
         &mut self,
         sql: &'static str,
         values: &[Value<'_>],
@@ -105,7 +105,7 @@ impl Tx<'_> {
         &mut self,
         sql: &'static str,
         values: &[Value<'_>],
-    ) -> Result<Checkable> {
+    ) -> Result<RowsWithGeneration> {
         if let Connection::Shared(sharing) = self.connection {
             return sharing.fetch(SharedRead::new(sql, values)).await;
         }
@@ -126,7 +126,7 @@ impl Tx<'_> {
         self.rows_visited += rows.len() as u64;
         self.after(&sql, rows.len() as u64).await?;
         let rows = rows.into_iter().map(|row| row.without(ADDED_COLUMNS));
-        Ok(Checkable {
+        Ok(RowsWithGeneration {
             rows: rows.collect(),
             generation,
         })

@@ -28,7 +28,7 @@ use super::Value;
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Size of each connection's statement cache. It exceeds the number of statements in this crate.
-const STATEMENTS: usize = 512;
+const STATEMENT_CACHE_SIZE: usize = 512;
 
 /// A connection to SQLite.
 pub(crate) struct Embedded {
@@ -55,7 +55,7 @@ pub(crate) fn open(path: &Path, pragmas: &str) -> Result<Connection, sqlx::Error
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let opened = Connection::open_with_flags(path, flags).and_then(|connection| {
         connection.busy_timeout(BUSY_TIMEOUT)?;
-        connection.set_prepared_statement_cache_capacity(STATEMENTS);
+        connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE_SIZE);
         // Otherwise a statement with `LIMIT $1` is planned again each time it runs.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         connection.execute_batch("PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON")?;
@@ -208,7 +208,7 @@ mod tests {
             .await;
         assert!(matches!(
             full.map_err(MetadataError::from),
-            Err(MetadataError::NoRoom(_))
+            Err(MetadataError::NoSpace(_))
         ));
         let wrong = database.run("SELECT c FROM t", &[]).await;
         assert!(matches!(

@@ -27,8 +27,8 @@ use holdfast_types::Region;
 use sqlx::postgres::PgArguments;
 use sqlx::{AssertSqlSafe, PgConnection};
 
-pub(crate) use batch::{CountHandle, Counts, Fetched, Reads, RowsHandle, Writes};
-pub(crate) use checked::{Checkable, Purpose};
+pub(crate) use batch::{CountHandle, Counts, FetchedRows, Reads, RowsHandle, Writes};
+pub(crate) use checked::{Purpose, RowsWithGeneration};
 pub(crate) use list::{Column, ListSql, list};
 pub(crate) use row::Row;
 pub(crate) use statement::Statement;
@@ -165,10 +165,10 @@ impl<'c> Tx<'c> {
             rules,
             region,
         )
-        .sampling(self.sample_rule())
+        .with_sample_rule(self.sample_rule())
         .in_regions(self.in_regions)
-        .by_clock(self.clock_is_set)
-        .trusting(self.trusted_ms);
+        .with_manual_clock(self.clock_is_set)
+        .with_trusted_ms(self.trusted_ms);
         tx.reservations.clone_from(&self.reservations);
         tx
     }
@@ -182,7 +182,7 @@ impl<'c> Tx<'c> {
     }
 
     /// Sets the rule that selects writes for read-back sampling.
-    pub(crate) const fn sampling(mut self, rule: SampleRule) -> Self {
+    pub(crate) const fn with_sample_rule(mut self, rule: SampleRule) -> Self {
         self.samples = Some(rule);
         self
     }
@@ -194,14 +194,14 @@ impl<'c> Tx<'c> {
     }
 
     /// Sets whether the time comes from a manually set clock.
-    pub(crate) const fn by_clock(mut self, is_set: bool) -> Self {
+    pub(crate) const fn with_manual_clock(mut self, is_set: bool) -> Self {
         self.clock_is_set = is_set;
         self
     }
 
     /// Sets the time for age-based deletion, where it differs from the time for timestamps. See
     /// [`Tx::trusted_ms`].
-    pub(crate) const fn trusting(mut self, trusted_ms: u64) -> Self {
+    pub(crate) const fn with_trusted_ms(mut self, trusted_ms: u64) -> Self {
         self.trusted_ms = trusted_ms;
         self
     }
@@ -269,7 +269,7 @@ impl<'c> Tx<'c> {
     pub(crate) async fn fetch_batch_and_time(
         &mut self,
         mut reads: Reads<'_>,
-    ) -> Result<(Fetched, u64)> {
+    ) -> Result<(FetchedRows, u64)> {
         if self.clock_is_set || self.dialect() == Dialect::Sqlite {
             return Ok((self.fetch_batch(&reads).await?, self.now_ms));
         }
@@ -315,10 +315,10 @@ impl<'c> Tx<'c> {
         sql: &'static str,
         values: &'t [Value<'t>],
     ) -> BoxFuture<'t, Result<u64>> {
-        Box::pin(self.execute_now(sql, values))
+        Box::pin(self.execute_unboxed(sql, values))
     }
 
-    async fn execute_now(&mut self, sql: &'static str, values: &[Value<'_>]) -> Result<u64> {
+    async fn execute_unboxed(&mut self, sql: &'static str, values: &[Value<'_>]) -> Result<u64> {
         let sql = self.dialect().statement(sql);
         self.confirm_context().await?;
         self.begin().await?;
@@ -356,10 +356,10 @@ impl<'c> Tx<'c> {
     }
 
     fn count_all<'t>(&'t mut self, writes: &'t [Statement<'t>]) -> BoxFuture<'t, Result<Vec<u64>>> {
-        Box::pin(self.execute_all_now(writes))
+        Box::pin(self.execute_all_unboxed(writes))
     }
 
-    async fn execute_all_now(&mut self, writes: &[Statement<'_>]) -> Result<Vec<u64>> {
+    async fn execute_all_unboxed(&mut self, writes: &[Statement<'_>]) -> Result<Vec<u64>> {
         if let Some(member) = self.member().filter(|_| !writes.is_empty()) {
             self.confirm_context().await?;
             return member.write(writes).await;
@@ -371,21 +371,21 @@ impl<'c> Tx<'c> {
             }
         }
         if writes.len() > 1 && self.dialect() == Dialect::Postgres {
-            return Ok(self.send_together(writes).await?.0);
+            return Ok(self.send_combined(writes).await?.0);
         }
         let mut changed = Vec::with_capacity(writes.len());
         for write in writes {
-            changed.push(self.execute_now(write.sql, &write.values).await?);
+            changed.push(self.execute_unboxed(write.sql, &write.values).await?);
         }
         Ok(changed)
     }
 
-    /// Sends the writes as one statement (see [`statement::together`]). Returns the number of rows
+    /// Sends the writes as one statement (see [`statement::combine_writes`]). Returns the number of rows
     /// that each changed, and the statement's whole result row.
-    async fn send_together(&mut self, writes: &[Statement<'_>]) -> Result<(Vec<u64>, Row)> {
+    async fn send_combined(&mut self, writes: &[Statement<'_>]) -> Result<(Vec<u64>, Row)> {
         self.confirm_context().await?;
         self.begin().await?;
-        let (sql, values) = statement::together(writes);
+        let (sql, values) = statement::combine_writes(writes);
         self.before(&sql).await?;
         let connection = self.postgres().expect("only PostgreSQL joins writes");
         let query = sqlx::query_with(AssertSqlSafe(sql.clone()), postgres_arguments(&values)?);
@@ -402,7 +402,7 @@ impl<'c> Tx<'c> {
         sql: &'static str,
         values: &'t [Value<'t>],
     ) -> BoxFuture<'t, Result<Vec<Row>>> {
-        Box::pin(self.fetch_now(sql, values))
+        Box::pin(self.fetch_checked(sql, values))
     }
 
     async fn fetch_unchecked(
@@ -435,7 +435,7 @@ impl<'c> Tx<'c> {
         statement: &'t Statement<'t>,
     ) -> BoxFuture<'t, Result<Vec<Row>>> {
         if self.member().is_some() {
-            let rows = self.rows_in_turn(std::slice::from_ref(statement));
+            let rows = self.fetch_sequentially(std::slice::from_ref(statement));
             return Box::pin(async { Ok(rows.await?.remove(0)) });
         }
         self.fetch(statement.sql, &statement.values)
@@ -498,7 +498,7 @@ impl<'c> Tx<'c> {
 
     /// Commits, with any buffered writes, and reads PostgreSQL's `synchronous_standby_names` and
     /// `holdfast.single_site` in the same round trip. `None` if there was nothing to commit.
-    pub(crate) async fn commit_showing_standbys(
+    pub(crate) async fn commit_and_read_standbys(
         &mut self,
     ) -> Result<Option<(String, Option<String>)>, sqlx::Error> {
         if matches!(self.begin, Begin::Due(_)) {

@@ -110,7 +110,7 @@ impl Row {
     }
 
     /// The absolute value of the BIGINT in `column`, for displaying a corrupt row.
-    pub(crate) fn number_as_it_is(&self, column: usize) -> Result<u64> {
+    pub(crate) fn number_lossy(&self, column: usize) -> Result<u64> {
         Ok(self.signed(column)?.unsigned_abs())
     }
 
@@ -142,7 +142,7 @@ impl Row {
     }
 
     /// The TEXT in `column` with invalid UTF-8 replaced, for displaying a corrupt row.
-    pub(crate) fn text_as_it_is(&self, column: usize) -> Result<String> {
+    pub(crate) fn text_lossy(&self, column: usize) -> Result<String> {
         self.text(column)
             .or_else(|_| Ok(String::from_utf8_lossy(&self.bytes(column)?).into_owned()))
     }

@@ -99,7 +99,7 @@ impl<'v> Statement<'v> {
     /// Makes this write run after the earlier writes that are sent with it, which otherwise run in
     /// any order. Use it when an earlier write frees an entry in a unique index. The SQL must end
     /// with a condition.
-    pub(crate) fn after_those_before(self) -> Self {
+    pub(crate) fn after_earlier_writes(self) -> Self {
         Self {
             comes_after: true,
             ..self
@@ -113,7 +113,7 @@ impl<'v> Statement<'v> {
 ///
 /// A merged write that is [counted by an id](Statement::counted_by) adds a column at the end, with
 /// all changed ids.
-pub(super) fn together<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>) {
+pub(super) fn combine_writes<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>) {
     let (mut sql, mut counts, mut values) = (String::new(), String::new(), Vec::new());
     let mut ids = String::new();
     for (number, write) in writes.iter().enumerate() {
@@ -205,7 +205,7 @@ mod tests {
             ),
             Statement::new("UPDATE d SET e = $2 WHERE f = $1", values![3_u64, 4_u64]),
         ];
-        let (sql, values) = together(&writes);
+        let (sql, values) = combine_writes(&writes);
         assert_eq!(
             sql,
             "WITH write_0 AS (DELETE FROM a WHERE b = $1 AND c = $2 RETURNING 1), \
@@ -219,8 +219,8 @@ mod tests {
     fn a_write_that_needs_a_place_counts_what_those_before_it_have_done() {
         let delete = Statement::new("DELETE FROM a WHERE b = $1", values![1_u64]);
         let insert = Statement::new("INSERT INTO a SELECT $1 WHERE true", values![1_u64]);
-        let insert = insert.after_those_before();
-        let (sql, _) = together(&[delete.clone(), delete, insert]);
+        let insert = insert.after_earlier_writes();
+        let (sql, _) = combine_writes(&[delete.clone(), delete, insert]);
         let condition = "SELECT $3 WHERE true AND (SELECT COUNT(*) FROM write_0) \
                          + (SELECT COUNT(*) FROM write_1) >= 0 RETURNING 1)";
         assert!(sql.contains(condition), "{sql}");

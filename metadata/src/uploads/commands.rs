@@ -20,9 +20,9 @@ use crate::model::{
 };
 use crate::objects::lock_key::BucketRead;
 use crate::objects::locks::{self, Lock};
-use crate::objects::outcomes::{self, Owner, Publishing};
+use crate::objects::outcomes::{self, Owner, PublishPlan};
 use crate::objects::versions::dating::LifecycleSchedule;
-use crate::objects::versions::drop_bytes::Dropped;
+use crate::objects::versions::drop_bytes::SliceRemoval;
 use crate::regions::copying;
 use crate::regions::copying::table::{CopyPlan, Policies};
 use crate::regions::destinations::Candidate;
@@ -100,7 +100,7 @@ impl Apply for BeginUpload {
 async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucket> {
     let class = create.attributes.storage_class.as_deref();
     let Some(policy) = class.map(storage_class::policy_name) else {
-        return buckets::commands::lock_for_publish(tx, &create.bucket).await;
+        return buckets::commands::lock_shared(tx, &create.bucket).await;
     };
     let mut reads = Reads::new();
     let bucket = BucketRead::add(
@@ -150,10 +150,10 @@ impl Apply for PutPart {
             part_number: Some(part.part_number),
             len: part.size,
         };
-        let publishing = Publishing::new(tx, &self.op, self.blob.as_ref(), owner)?;
+        let publish_plan = PublishPlan::new(tx, &self.op, self.blob.as_ref(), owner)?;
         let early = upload.early_copies(&self.key, part.size);
         let mut writes = Writes::new();
-        let publication = publishing.add_to(&mut writes);
+        let publish_checks = publish_plan.add_to(&mut writes);
         if let Some(blob) = &self.blob {
             writes.extend(early.new_blob(blob, tx.now_ms()));
         }
@@ -166,7 +166,7 @@ impl Apply for PutPart {
             writes,
         )
         .await?;
-        publication.check(tx, &mut changed).await?;
+        publish_checks.check(tx, &mut changed).await?;
         Ok(part)
     }
 }
@@ -294,7 +294,7 @@ pub(crate) async fn insert_part(
     };
     quota::check(tx, bucket, growth).await?;
     let mut writes = Writes::new();
-    let dropped = Dropped::add(&mut writes, &replaced, tx.garbage_not_before_ms());
+    let dropped = SliceRemoval::add(&mut writes, &replaced, tx.garbage_not_before_ms());
     writes.push(Statement::new(
         "UPDATE parts SET uid = $3, size = $4, etag = $5, last_modified_ms = $6, checksum = $7, default_checksum = $8, \
          arrived_ms = $9 WHERE upload_id = $1 AND part_number = $2",
@@ -329,7 +329,7 @@ pub async fn encrypt_upload(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
         "SELECT state, attributes FROM uploads WHERE upload_id = $1 FOR UPDATE",
         values![&id],
     );
-    let row = locks::fetch_under(tx, locks::exclusive_upload(&id), upload).await?;
+    let row = locks::lock_and_fetch(tx, locks::exclusive_upload(&id), upload).await?;
     check_open(row.as_ref())?;
     let mut attributes: Attributes = row.ok_or(MetadataError::NoSuchUpload)?.json(1)?;
     if attributes.encryption.is_none() {
@@ -354,7 +354,7 @@ pub async fn abort_upload(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8], id: Uui
          FOR UPDATE",
         values![&id, bucket.0, key],
     );
-    let row = locks::fetch_under(tx, locks::exclusive_upload(&id), state).await?;
+    let row = locks::lock_and_fetch(tx, locks::exclusive_upload(&id), state).await?;
     check_open(row.as_ref())?;
     release::abort(tx, &id).await
 }

@@ -23,7 +23,7 @@ use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, 
 use crate::objects::foreign::insert::Content;
 use crate::objects::groups::GroupWrite;
 use crate::objects::groups::staging::{Staged, StagingRead};
-use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
+use crate::objects::lock_key::{BucketRead, LockKey, LockScope, LockedState};
 use crate::objects::outcomes::Recorded;
 use crate::objects::publish::published;
 use crate::objects::versions::drop_bytes::ROWS_AT_ONCE;
@@ -76,21 +76,21 @@ impl Apply for CompleteUpload {
         let upload = reads.add(self.upload_row());
         let last_change =
             is_conditional.then(|| reads.add(write::last_change(&self.bucket, &self.key)));
-        let key = LockKey::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
+        let key = LockKey::new(&self.bucket, &self.key, LockScope::All).add_to(tx, &mut reads);
         let parts = reads.add(self.stored_parts());
         let lost = tx.has_regions().then(|| reads.add(self.lost_parts()));
         let policies = Policies::all(tx).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = LockedState::read(&mut rows, bucket, key)?;
+        let locked = LockedState::read(&mut rows, bucket, key)?;
         let parts = rows.take(parts);
         let upload = self.read_upload(rows.row(upload))?;
         let (created_ms, attributes) = (upload.created_ms, &upload.attributes);
         let last_change = last_change.and_then(|read| rows.row(read));
         if let Some(lost) = lost {
-            self.check_none_listed(&rows.take(lost))?;
+            self.check_no_listed_part_lost(&rows.take(lost))?;
         }
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
-        let (bucket, current) = (&opened.bucket, opened.existing.as_ref());
+        let (bucket, current) = (&locked.bucket, locked.existing.as_ref());
         condition::check(&self.condition, current)?;
         if is_conditional {
             let last_change_ms = last_change.map(|row| row.number(0)).transpose()?;
@@ -103,12 +103,12 @@ impl Apply for CompleteUpload {
                 tx.max_clock_skew_ms(),
             )?;
         }
-        let writing = opened.writing(&self.key)?;
-        let lock = object_lock::of_new(bucket, writing.head, &upload.lock)?;
+        let target = locked.target(&self.key)?;
+        let lock = object_lock::of_new(bucket, target.head, &upload.lock)?;
         let size = self.keep_listed_parts(tx, bucket, &upload, &parts).await?;
         let uid = Uuid::now_v7();
         let version_id = write::new_version_id(bucket.versioning, &uid);
-        let published = published(bucket, writing.head, version_id.clone(), &self.etag);
+        let published = published(bucket, target.head, version_id.clone(), &self.etag);
         let outcome = crate::engine::apply::json(&CompletedUpload {
             version_id: published.version_id.clone(),
             etag: self.etag.clone(),
@@ -122,19 +122,19 @@ impl Apply for CompleteUpload {
             is_marker: false,
             size,
             etag: &self.etag,
-            of_parts: size,
+            former_part_bytes: size,
             parts: Some(self.parts.len() as u32),
             attributes,
             lock,
-            is_owed: !copy_plan.to.is_empty(),
+            has_pending_copies: !copy_plan.to.is_empty(),
             logged: self.origin.logs(ChangeEvent::Complete),
         };
-        let taken = StoredBytes::Upload(self.upload);
+        let source_bytes = StoredBytes::Upload(self.upload);
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
-        writes.extend(copy_plan.stored(&taken, CopyPriority::Written, tx.now_ms()));
+        writes.extend(copy_plan.stored(&source_bytes, CopyPriority::Written, tx.now_ms()));
         writes.extend(self.hand_over(&uid, &outcome, tx.now_ms()));
-        let mut changed = write::replace(tx, writing, current, &new, writes).await?;
+        let mut changed = write::replace(tx, target, current, &new, writes).await?;
         recorded.check(&mut changed)?;
         Ok(published)
     }
@@ -173,7 +173,7 @@ impl Apply for Staged<CompleteUpload> {
         let staging = staging.read(&mut rows)?;
         let parts = rows.take(parts);
         let upload = complete.read_upload(rows.row(upload))?;
-        complete.check_none_listed(&rows.take(lost))?;
+        complete.check_no_listed_part_lost(&rows.take(lost))?;
         let write = GroupWrite {
             size: complete
                 .keep_listed_parts(tx, &staging.bucket, &upload, &parts)
@@ -209,7 +209,7 @@ impl CompleteUpload {
         let mut rows = tx.fetch_batch(&reads).await?;
         let parts = rows.take(parts);
         let upload = self.read_upload(rows.row(upload))?;
-        self.check_none_listed(&rows.take(lost))?;
+        self.check_no_listed_part_lost(&rows.take(lost))?;
         Ok(Content {
             size: self.keep_listed_parts(tx, bucket, &upload, &parts).await?,
             parts: Some(self.parts.len() as u32),
@@ -236,7 +236,7 @@ impl CompleteUpload {
     }
 
     /// Fails if a listed part is lost. Unlisted lost parts are dropped like any others.
-    fn check_none_listed(&self, lost: &[Row]) -> Result<()> {
+    fn check_no_listed_part_lost(&self, lost: &[Row]) -> Result<()> {
         let lost = lost.iter().map(|row| row.uuid(0));
         let lost = lost.collect::<Result<HashSet<Uuid>>>()?;
         match self.parts.iter().any(|(_, uid)| lost.contains(uid)) {

@@ -18,7 +18,7 @@ use crate::model::{OpId, Part};
 use crate::objects::locks;
 use crate::objects::outcomes::Recorded;
 use crate::objects::publish::count_if_complete;
-use crate::objects::versions::slices::{overlap, overlap_len, take_references};
+use crate::objects::versions::slices::{overlap, overlap_len, share_slices};
 use crate::placement::reencode::layout_checks::{check_slices, has_class, has_other_policy};
 use crate::regions::{CopyPriority, StoredBytes, copying};
 use crate::sql::{Statement, Tx, Writes, values};
@@ -42,8 +42,8 @@ impl Apply for CopyPart {
         let (lock, read) = (locks::share_blobs_of(source), live_slices(source, range));
         let (upload, slices) = open_for_part(tx, upload_key, Some(lock), Some(read)).await?;
         if tx.has_regions() {
-            let can_not_share = copying::table::can_not_share(source, &self.bucket);
-            if !tx.fetch_statement(&can_not_share).await?.is_empty() {
+            let sharing_conflict = copying::table::sharing_conflict(source, &self.bucket);
+            if !tx.fetch_statement(&sharing_conflict).await?.is_empty() {
                 return Err(MetadataError::SourceChanged);
             }
         }
@@ -63,15 +63,15 @@ impl Apply for CopyPart {
         };
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
-        let mut taken = None;
+        let mut shared_slices = None;
         if part.size > 0 {
-            taken = Some(writes.add(take_references(source, range, &part)));
+            shared_slices = Some(writes.add(share_slices(source, range, &part)));
             writes.push(check_layouts(source, range, &upload.bucket.policy));
         }
         let mut changed =
             insert_part(tx, &upload.bucket, &self.upload, (&part, None), 0, writes).await?;
         recorded.check(&mut changed)?;
-        if taken.is_some_and(|taken| changed.take(taken) != slices) {
+        if shared_slices.is_some_and(|shared_slices| changed.take(shared_slices) != slices) {
             return Err(MetadataError::SourceChanged);
         }
         let early = (

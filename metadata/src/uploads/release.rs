@@ -225,18 +225,18 @@ pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, row_budget: u64) -> 
         shorten(tx, upload, part).await?;
         return Ok(ROWS_AT_ONCE);
     }
-    let (mut rows, mut taken) = (0, 0);
+    let (mut rows, mut part_count) = (0, 0);
     for part in &parts {
-        if taken > 0 && (part.is_long() || rows + part.rows() > row_budget) {
+        if part_count > 0 && (part.is_long() || rows + part.rows() > row_budget) {
             break;
         }
         rows += part.rows();
-        taken += 1;
+        part_count += 1;
     }
-    if taken > 0 {
-        drop_parts(tx, upload, &parts[..taken]).await?;
+    if part_count > 0 {
+        drop_parts(tx, upload, &parts[..part_count]).await?;
     }
-    if taken == parts.len() && (taken as u64) < row_budget {
+    if part_count == parts.len() && (part_count as u64) < row_budget {
         let now_ms = tx.now_ms();
         tx.execute(
             "UPDATE uploads SET since_ms = $2 WHERE upload_id = $1",

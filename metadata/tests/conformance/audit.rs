@@ -128,7 +128,7 @@ async fn found(metadata: &Metadata, page: usize) -> BTreeSet<String> {
         let blobs = metadata.audit_blobs(after, page).await.unwrap();
         for blob in &blobs.blobs {
             let len = blob.len.to_string();
-            if blob.is_denied {
+            if blob.has_aborted_outcome {
                 tell("denied", len.as_bytes());
             }
             let is_live = blob.state.as_deref() == Some("live");
@@ -257,7 +257,7 @@ async fn sound_metadata_is_sound_in_pages_of_any_size(world: World) {
     // The usage that quotas check matches the recount.
     let usage = metadata.audit_usage(BucketId(i64::MIN), 10).await.unwrap();
     for bucket in usage {
-        let stored = metadata.bucket_stored(bucket.bucket).await.unwrap();
+        let stored = metadata.bucket_quota_usage(bucket.bucket).await.unwrap();
         let counted = bucket.counted;
         assert_eq!(stored.versions.cast_signed(), counted.versions);
         assert_eq!(

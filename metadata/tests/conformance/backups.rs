@@ -11,7 +11,7 @@ use std::time::Duration;
 use holdfast_metadata::cluster::lease::{LeaseResponse, TakeLease};
 use holdfast_metadata::command::SweepOutcome;
 use holdfast_metadata::recovery::backup::{
-    Restore, RestoreError, RestoreInto, Restored, Revocations, restore,
+    Restore, RestoreError, RestoreTarget, Restored, Revocations, restore,
 };
 use holdfast_metadata::recovery::journal::{Permission, RecoverError};
 use holdfast_metadata::{Metadata, MetadataConfig};
@@ -77,7 +77,11 @@ async fn it_is_known_how_much_each_backup_holds(world: World) {
     copy.await.unwrap();
     let held = || async {
         let backups = world.metadata.backups().await.unwrap();
-        world.metadata.held_by(&backups).await.unwrap()
+        world
+            .metadata
+            .bytes_held_by_backups(&backups)
+            .await
+            .unwrap()
     };
     assert!(held().await.is_empty(), "there is none");
     world.metadata.begin_backup("/old", DAY).await.unwrap();
@@ -94,7 +98,7 @@ async fn it_is_known_how_much_each_backup_holds(world: World) {
     assert_eq!(held().await, [70, 0], "the older one has expired");
 }
 
-async fn restored(file: &Path, into: RestoreInto) -> Result<Restored, RestoreError> {
+async fn restored(file: &Path, into: RestoreTarget) -> Result<Restored, RestoreError> {
     restore(Restore {
         revocations: Revocations::default(),
         content: std::fs::File::open(file).unwrap(),
@@ -150,7 +154,7 @@ fn a_restored_backup_knows_that_it_is_whole_and_where_it_is() {
         let len = |file: &Path| fs::metadata(file).unwrap().len();
         let place = |file: &Path| file.display().to_string();
         let anew = folder.path().join("anew.db");
-        restored(&newer, RestoreInto::Sqlite(anew.clone()))
+        restored(&newer, RestoreTarget::Sqlite(anew.clone()))
             .await
             .unwrap();
         let metadata = opened(format!("sqlite:{}", anew.display())).await;
@@ -167,7 +171,7 @@ fn a_restored_backup_knows_that_it_is_whole_and_where_it_is() {
         };
         let database = server.database().await;
         let url = server.url(&database, "restored");
-        restored(&older, RestoreInto::Postgres(url.clone()))
+        restored(&older, RestoreTarget::Postgres(url.clone()))
             .await
             .unwrap();
         let metadata = opened(url).await;
@@ -200,10 +204,10 @@ fn a_backup_goes_from_sqlite_to_postgres_and_back_row_by_row() {
 
         let database = server.database().await;
         let url = server.url(&database, "restored");
-        restored(&file, RestoreInto::Postgres(url.clone()))
+        restored(&file, RestoreTarget::Postgres(url.clone()))
             .await
             .unwrap();
-        let again = restored(&file, RestoreInto::Postgres(url.clone())).await;
+        let again = restored(&file, RestoreTarget::Postgres(url.clone())).await;
         assert_matches!(again, Err(RestoreError::NotEmpty));
         let metadata = opened(url).await;
         assert_eq!(rows(&metadata).await, before);
@@ -214,7 +218,7 @@ fn a_backup_goes_from_sqlite_to_postgres_and_back_row_by_row() {
         metadata.close().await;
 
         let anew = folder.path().join("anew.db");
-        let back = restored(&file, RestoreInto::Sqlite(anew.clone()))
+        let back = restored(&file, RestoreTarget::Sqlite(anew.clone()))
             .await
             .unwrap();
         assert_eq!(back.epoch, 3, "each restore raises it");
@@ -242,7 +246,7 @@ fn a_restore_frees_all_leases_and_gives_none_of_the_old_generations() {
         let mut file = backed_up(metadata, folder.path().join("1")).await;
         for epoch in [2, 3] {
             let anew = folder.path().join(format!("{epoch}.db"));
-            let restored = restored(&file, RestoreInto::Sqlite(anew.clone())).await;
+            let restored = restored(&file, RestoreTarget::Sqlite(anew.clone())).await;
             assert_eq!(restored.unwrap().epoch, epoch);
             let metadata = opened(format!("sqlite:{}", anew.display())).await;
             assert_eq!(metadata.worker_leases().await.unwrap()[0].left_ms, 0);
@@ -270,7 +274,7 @@ fn a_damaged_backup_or_one_of_another_cluster_changes_nothing() {
             revocations: Revocations::default(),
             content: std::fs::File::open(&file).unwrap(),
             file: file.clone(),
-            into: RestoreInto::Sqlite(target.clone()),
+            into: RestoreTarget::Sqlite(target.clone()),
             file_stores: Vec::new(),
             cluster: Some(ClusterId::from_bytes([9; 16])),
             now_ms: 1,
@@ -280,7 +284,7 @@ fn a_damaged_backup_or_one_of_another_cluster_changes_nothing() {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         fs::write(&file, bytes).unwrap();
-        let damaged = restored(&file, RestoreInto::Sqlite(target.clone())).await;
+        let damaged = restored(&file, RestoreTarget::Sqlite(target.clone())).await;
         assert_matches!(damaged, Err(RestoreError::Image(_)));
         assert_eq!(fs::read(&target).unwrap(), b"kept");
     });
@@ -297,7 +301,7 @@ fn nothing_is_destroyed_before_a_restore_is_confirmed() {
         world.delete("b", "k").await;
         let file = backed_up(&world.metadata, folder.path().join("backup")).await;
         let target = folder.path().join("restored.db");
-        let into = RestoreInto::Sqlite(target.clone());
+        let into = RestoreTarget::Sqlite(target.clone());
         restored(&file, into).await.unwrap();
 
         let config = MetadataConfig::new(format!("sqlite:{}", target.display()));
@@ -328,7 +332,7 @@ fn f56_what_was_before_a_restore_does_not_come_back() {
             revocations: Revocations::default(),
             content: std::fs::File::open(&file).unwrap(),
             file,
-            into: RestoreInto::Sqlite(store.database()),
+            into: RestoreTarget::Sqlite(store.database()),
             file_stores: store.handles(),
             cluster: Some(CLUSTER),
             now_ms: 5,
@@ -406,7 +410,7 @@ fn a_restore_neither_drops_nor_fills_the_table_of_another_application() {
         ] {
             sqlx::raw_sql(sql).execute(&mut target).await.unwrap();
         }
-        let into = RestoreInto::Postgres(url.clone());
+        let into = RestoreTarget::Postgres(url.clone());
         restored(&backup, into).await.unwrap();
         let invoices = sqlx::query_scalar::<_, i64>("SELECT id FROM invoices");
         assert_eq!(invoices.fetch_all(&mut target).await.unwrap(), [8]);

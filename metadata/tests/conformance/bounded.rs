@@ -198,7 +198,7 @@ async fn a_large_object_goes_in_steps(world: World) {
         invariants::check(&world).await;
         let found = world.current(&bucket, key).await;
         assert_eq!(found.map(|found| found.size).ok(), is_replaced.then_some(7));
-        let usage = world.metadata.bucket_stored(bucket.id).await.unwrap();
+        let usage = world.metadata.bucket_quota_usage(bucket.id).await.unwrap();
         assert_eq!(usage.bytes, if is_replaced { 7 } else { 0 });
         let (versions, slices) = (object.uid, 0..object.size);
         let left = world.metadata.slices(versions, slices).await.unwrap();
@@ -227,7 +227,7 @@ async fn parts_that_are_not_listed_go_in_steps(world: World) {
     assert!(most <= MOST_ROWS + 2 * u64::from(PARTS), "{most} rows");
     invariants::check(&world).await;
     assert_eq!(world.current(&bucket, "k").await.unwrap().size, 2);
-    let usage = world.metadata.bucket_stored(bucket.id).await.unwrap();
+    let usage = world.metadata.bucket_quota_usage(bucket.id).await.unwrap();
     assert_eq!((usage.versions, usage.bytes), (1, 2));
     finish(&world, &rows).await;
     assert_eq!(garbage(&world).await, u64::from(PARTS) - 2);

@@ -133,11 +133,11 @@ async fn buckets_are_listed_in_the_order_of_bytes(world: World) {
 async fn a_setting_is_fixed_once(world: World) {
     assert_eq!(world.metadata.setting("cluster").await.unwrap(), None);
     assert_eq!(
-        world.metadata.fix_setting("cluster", "one").await.unwrap(),
+        world.metadata.init_setting("cluster", "one").await.unwrap(),
         "one"
     );
     assert_eq!(
-        world.metadata.fix_setting("cluster", "two").await.unwrap(),
+        world.metadata.init_setting("cluster", "two").await.unwrap(),
         "one"
     );
     assert_eq!(

@@ -87,7 +87,7 @@ async fn fill(world: &World) -> Perishable {
         seen_on: None,
         quarantine_ms: HOUR_MS,
     };
-    metadata.note_found(note).await.unwrap();
+    metadata.record_found_fragment(note).await.unwrap();
 
     // This webhook retains the change log until it is trimmed by age.
     let webhook = Webhook {

@@ -299,7 +299,7 @@ async fn settings_go_with_their_bucket(world: World) {
 async fn an_object_may_be_less_than_its_blob(world: World) {
     let bucket = world.bucket("b").await;
     let mut put = world.put_of("b", "k", 100, "etag");
-    put.taken_len = Some(60);
+    put.prefix_len = Some(60);
     world.metadata.put_object(put).await.unwrap();
     let version = world.current(&bucket, "k").await.unwrap();
     assert_eq!(version.size, 60);
@@ -309,7 +309,7 @@ async fn an_object_may_be_less_than_its_blob(world: World) {
     assert_eq!((slices[0].blob_offset, slices[0].blob.len), (0, 100));
     for taken in [0, 101] {
         let mut put = world.put_of("b", "other", 100, "etag");
-        put.taken_len = Some(taken);
+        put.prefix_len = Some(taken);
         let refused = world.metadata.put_object(put).await;
         assert!(matches!(refused, Err(MetadataError::Corrupt(_))), "{taken}");
     }

@@ -82,7 +82,7 @@ fn a_batch_of_copies_takes_eight_round_trips() {
             [BeginOutcome::Generation(Generation(1)); 20]
         );
         let settled = metadata.settle_copies(all.iter().map(|it| settle(it, drive)).collect());
-        assert_eq!(settled.await.unwrap(), [SwitchOutcome::Made; 20]);
+        assert_eq!(settled.await.unwrap(), [SwitchOutcome::Applied; 20]);
         assert_eq!(watch.statements().len(), 8);
         let statements = watch.statements().join("; ").split("; ").count();
         assert!(statements < 30, "{statements} statements for 20 copies");
@@ -118,7 +118,7 @@ fn a_copy_that_is_refused_does_not_fail_its_batch() {
         }
         let settles = [0, 1, 3, 2, 2].map(|at| settle(&all[at], world.drives[at]));
         let mut settled = metadata.settle_copies(settles.to_vec()).await.unwrap();
-        assert_eq!(settled.pop(), Some(SwitchOutcome::Made));
+        assert_eq!(settled.pop(), Some(SwitchOutcome::Applied));
         assert_eq!(settled, [SwitchOutcome::Not; 4]);
         // Repeat the command, as after a lost response.
         assert_eq!(

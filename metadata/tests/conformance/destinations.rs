@@ -96,7 +96,7 @@ impl West {
         };
         assert_eq!(
             self.0.settle_copies(vec![settle]).await.unwrap(),
-            [SwitchOutcome::Made]
+            [SwitchOutcome::Applied]
         );
     }
 

@@ -189,7 +189,7 @@ async fn on_sqlite() {
     );
     let mut config = journal::config(&file_stores, 1);
     config.rebase_bytes = u64::MAX;
-    world.metadata.keep_journal(config).await.unwrap();
+    world.metadata.start_journal(config).await.unwrap();
     let lab = Lab {
         world,
         chain: None,

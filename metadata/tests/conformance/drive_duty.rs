@@ -5,13 +5,13 @@ use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::drives::{
-    DriveDuty, PlacedOn, WorkerSettings, WorkerSettingsChange,
+    DriveDuty, DriveFragmentTotals, WorkerSettings, WorkerSettingsChange,
 };
 use holdfast_metadata::cluster::membership::Membership;
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
-    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayDecision,
+    RepairedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, StrayDecision,
 };
 use holdfast_types::{
     BlobId, Drive, DriveClass, DriveId, DriveState, FragmentId, FragmentIndex, Generation,
@@ -58,7 +58,7 @@ async fn reserve(world: &World, blob: BlobId, drive: DriveId) -> Reservation {
 }
 
 async fn settle(world: &World, blob: BlobId, from: DriveId, to: DriveId) -> Settlement {
-    let settled = Settled {
+    let settled = RepairedFragment {
         index: FragmentIndex(2),
         from: Some(from),
         to,
@@ -100,21 +100,21 @@ async fn a_drive_that_is_drained_gets_nothing_new(world: World) {
     };
     assert!(set(new, &ALL, DriveDuty::Draining).await.unwrap());
     assert_eq!(duty(&world, new).await, DriveDuty::Draining);
-    let refused = Reservation::Made(vec![false]);
+    let refused = Reservation::Applied(vec![false]);
     assert_eq!(reserve(&world, blob, new).await, refused);
     assert!(set(new, &ALL, DriveDuty::InUse).await.unwrap());
     assert_eq!(
         reserve(&world, blob, new).await,
-        Reservation::Made(vec![true])
+        Reservation::Applied(vec![true])
     );
 
     // The old drive's fragment moves without ever having a debt.
     assert!(set(old, &ALL, DriveDuty::Draining).await.unwrap());
     let moved = settle(&world, blob, old, new).await;
-    assert_eq!(moved, Settlement::Made(vec![true]));
+    assert_eq!(moved, Settlement::Applied(vec![true]));
     assert_eq!(
         world.metadata.placed_on(old).await.unwrap(),
-        PlacedOn::default()
+        DriveFragmentTotals::default()
     );
     assert_eq!(world.metadata.placed_on(new).await.unwrap(), on_old);
 
@@ -157,11 +157,11 @@ async fn nobody_settles_on_a_drive_that_was_removed(world: World) {
     world.metadata.report_debts(report).await.unwrap();
     assert_eq!(
         reserve(&world, blob, new).await,
-        Reservation::Made(vec![true])
+        Reservation::Applied(vec![true])
     );
     let gone = world.metadata.set_drive_duty(new, &ALL, DriveDuty::Removed);
     assert!(gone.await.unwrap());
-    let refused = Settlement::Made(vec![false]);
+    let refused = Settlement::Applied(vec![false]);
     assert_eq!(settle(&world, blob, old, new).await, refused);
     assert_eq!(
         world.metadata.totals().await.unwrap().debts,
@@ -175,10 +175,10 @@ async fn nobody_settles_on_a_drive_that_was_removed(world: World) {
     let third = DriveId::generate();
     assert_eq!(
         reserve(&world, blob, third).await,
-        Reservation::Made(vec![true])
+        Reservation::Applied(vec![true])
     );
     let moved = settle(&world, blob, old, third).await;
-    assert_eq!(moved, Settlement::Made(vec![true]));
+    assert_eq!(moved, Settlement::Applied(vec![true]));
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
     let placed = world.metadata.placement(blob, Generation(0)).await.unwrap();
     assert_eq!(placed.unwrap().placement.drives[2], Some(third));

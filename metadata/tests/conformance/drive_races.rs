@@ -17,7 +17,9 @@ use holdfast_metadata::model::{Debt, DebtKind, Upload};
 use holdfast_metadata::placement::reencode::{
     BeginMove, BeginOutcome, SwitchOutcome, SwitchPlacement,
 };
-use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
+use holdfast_metadata::repair::{
+    RepairedFragment, Reservation, ReserveTargets, SettleDebts, Settlement,
+};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, Placement};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -150,7 +152,7 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
             let well = settle(scene.found, 1, scene.removed_drive, scene.removed_drive);
             cue.wait().await;
             let settled = metadata.settle_debts(well).await.unwrap();
-            scene.note_made(settled == Settlement::Made(vec![true]));
+            scene.note_made(settled == Settlement::Applied(vec![true]));
         }
         _ => remove(metadata, scene, cue).await,
     }
@@ -183,7 +185,7 @@ async fn reencode_blob(drives: &[DriveId], metadata: &Metadata, scene: &Scene, c
     };
     cue.wait().await;
     let switched = metadata.switch_placement(switch).await.unwrap();
-    scene.note_made(switched == SwitchOutcome::Made);
+    scene.note_made(switched == SwitchOutcome::Applied);
 }
 
 /// Runs a repair that rebuilds a fragment on the drive.
@@ -196,13 +198,13 @@ async fn repair_fragment(from: DriveId, metadata: &Metadata, scene: &Scene, cue:
     };
     cue.wait().await;
     let reserved = metadata.reserve_targets(reserve).await.unwrap();
-    if reserved != Reservation::Made(vec![true]) {
+    if reserved != Reservation::Applied(vec![true]) {
         return scene.note_made(false);
     }
     cue.wait().await;
     let settle = settle(scene.mending, 2, from, scene.removed_drive);
     let settled = metadata.settle_debts(settle).await.unwrap();
-    scene.note_made(settled == Settlement::Made(vec![true]));
+    scene.note_made(settled == Settlement::Applied(vec![true]));
 }
 
 fn settle(blob: BlobId, index: u8, from: DriveId, to: DriveId) -> SettleDebts {
@@ -210,7 +212,7 @@ fn settle(blob: BlobId, index: u8, from: DriveId, to: DriveId) -> SettleDebts {
         blob,
         region: region(),
         generation: Generation(0),
-        settled: vec![Settled {
+        settled: vec![RepairedFragment {
             index: FragmentIndex(index),
             from: Some(from),
             to,
@@ -264,13 +266,13 @@ async fn check(world: &World, scene: &Scene, seed: u64) {
     }
     let owed = world.metadata.debt_page(None, 10_000).await.unwrap();
     for Debt { fragment, .. } in wanted_there(&world.metadata, scene).await {
-        let is_owed = owed.iter().any(|owed| {
+        let has_pending_copies = owed.iter().any(|owed| {
             owed.blob.blob == fragment.blob
                 && owed.blob.placement.generation == fragment.generation
                 && owed.owed.iter().any(|one| one.index == fragment.index)
         });
         assert!(
-            is_owed,
+            has_pending_copies,
             "seed {seed}: fragment {fragment} is wanted on a drive that was removed, in silence",
         );
         scene.note(|outcomes| outcomes.owed += 1);

@@ -64,7 +64,7 @@ async fn a_commit_whose_reply_was_lost_happened(world: World) {
         assert_eq!((version.size, version.sequence), (len, published.sequence));
         assert_eq!(
             world.metadata.resolve(put.op).await.unwrap(),
-            Resolved::Happened
+            Resolved::Committed
         );
     }
     hook.lose(Loss::Reply);
@@ -300,7 +300,7 @@ fn sqlite_stays_unknown_until_the_file_can_be_read() {
         hook.is_back();
         assert_eq!(
             world.metadata.resolve(put.op).await.unwrap(),
-            Resolved::Happened
+            Resolved::Committed
         );
         assert_eq!(world.metadata.healthy(), Ok(()));
         assert_eq!(world.current(&bucket, "k").await.unwrap().size, 10);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
-use holdfast_metadata::command::{COMPLETED_UPLOAD_KEPT, PutObject, UPLOAD_EXPIRY};
+use holdfast_metadata::command::{COMPLETED_UPLOAD_RETENTION, PutObject, UPLOAD_EXPIRY};
 use holdfast_metadata::model::{Bucket, ListEntry, OpId, Origin, Quota, Versioning};
 use holdfast_metadata::objects::groups::{CommitGroup, GroupState, GroupWrite, MAX_GROUP_WRITES};
 use holdfast_metadata::regions::Replication;
@@ -177,7 +177,7 @@ async fn a_commit_does_what_its_writes_would_do_singly(world: World) {
             clean_up(&world).await;
             results.push((
                 contents(&world, &bucket).await,
-                metadata.bucket_stored(bucket.id).await.unwrap(),
+                metadata.bucket_quota_usage(bucket.id).await.unwrap(),
             ));
         }
         assert_eq!(results[0], results[1], "{versioning:?}");
@@ -257,13 +257,19 @@ async fn a_group_that_ends_without_a_commit_leaves_nothing(world: World) {
     assert!(is_gone("b", world.upload("b", "k").await.id).await);
     metadata.abort_group(bucket.id, aborted).await.unwrap();
     assert!(is_gone("b", aborted).await);
-    assert_eq!(metadata.bucket_stored(bucket.id).await.unwrap().bytes, 30);
-    for time in [UPLOAD_EXPIRY, COMPLETED_UPLOAD_KEPT] {
+    assert_eq!(
+        metadata.bucket_quota_usage(bucket.id).await.unwrap().bytes,
+        30
+    );
+    for time in [UPLOAD_EXPIRY, COMPLETED_UPLOAD_RETENTION] {
         world.clock.advance_ms(time.as_millis() as u64);
         clean_up(&world).await;
         assert!(is_gone("b", expired).await);
     }
-    assert_eq!(metadata.bucket_stored(bucket.id).await.unwrap().bytes, 0);
+    assert_eq!(
+        metadata.bucket_quota_usage(bucket.id).await.unwrap().bytes,
+        0
+    );
 
     let orphaned = staged(&world, &["a"], "e").await;
     metadata.delete_bucket("b").await.unwrap();

@@ -125,7 +125,7 @@ async fn a_head_stays_while_an_upload_or_the_log_needs_it(world: World) {
     let mut complete = complete_of("b", &upload, &[&part]);
     complete.condition = if_none_match("*");
     let refused = world.metadata.complete_upload(complete).await;
-    assert_matches!(refused, Err(MetadataError::ChangedMeanwhile));
+    assert_matches!(refused, Err(MetadataError::ChangedDuringUpload));
     sql(&world, "UPDATE uploads SET state = 'aborted', since_ms = 0").await;
     sql(&world, "UPDATE heads SET last_transaction = 1000000000000").await;
     begin_round(&world).await;

@@ -290,7 +290,7 @@ pub(crate) async fn check_restorable(folder: &Path, file_stores: &[Arc<FolderSto
     row_checks::check(&metadata).await;
     metadata.close().await;
     let anew = folder.join("anew.db");
-    let recovered = restore(&anew, file_stores, Permission::Careful)
+    let recovered = restore(&anew, file_stores, Permission::LosslessOnly)
         .await
         .unwrap();
     let metadata = open(&anew).await;
@@ -329,7 +329,7 @@ impl Journaled {
         let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
         let file_stores = file_stores(folder.path(), count);
         let config = config(&file_stores, may_lose);
-        world.metadata.keep_journal(config).await.unwrap();
+        world.metadata.start_journal(config).await.unwrap();
         world.bucket("b").await;
         Self {
             folder,
@@ -360,7 +360,7 @@ impl Journaled {
 
     /// Reopens the database, as at startup.
     pub(crate) async fn start(&mut self) -> Result<Recovered, RecoverError> {
-        self.start_with(Permission::Careful).await
+        self.start_with(Permission::LosslessOnly).await
     }
 
     pub(crate) async fn start_with(
@@ -370,7 +370,7 @@ impl Journaled {
         let recovered = restore(&self.database(), &self.file_stores, permission).await?;
         self.world.metadata = open(&self.database()).await;
         let config = config(&self.file_stores, self.may_lose);
-        self.world.metadata.keep_journal(config).await.unwrap();
+        self.world.metadata.start_journal(config).await.unwrap();
         Ok(recovered)
     }
 
@@ -671,7 +671,7 @@ fn a_commit_that_fails_after_the_journal_has_it_is_done_again() {
             let hook = Arc::new(LostCommit::default());
             store.world = store.world.reopened(hook.clone()).await;
             let config = config(&store.file_stores, store.may_lose);
-            store.world.metadata.keep_journal(config).await.unwrap();
+            store.world.metadata.start_journal(config).await.unwrap();
             hook.lose(loss);
             store.put(1).await;
             store.put(2).await;

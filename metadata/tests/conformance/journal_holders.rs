@@ -80,7 +80,7 @@ fn what_was_done_while_the_database_was_away_stays_in_the_journal() {
         let hook = Arc::new(LostCommit::default());
         store.world = store.world.reopened(hook.clone()).await;
         let config = config(&store.file_stores, store.may_lose);
-        store.world.metadata.keep_journal(config).await.unwrap();
+        store.world.metadata.start_journal(config).await.unwrap();
         hook.lose(Loss::Everything);
         let put = store.world.put_of("b", "unknown", 1, "etag");
         let error = store.world.metadata.put_object(put.clone()).await;
@@ -93,7 +93,7 @@ fn what_was_done_while_the_database_was_away_stays_in_the_journal() {
         store.put(1).await;
         assert_eq!(
             store.world.metadata.resolve(put.op).await.unwrap(),
-            Resolved::Happened
+            Resolved::Committed
         );
         let before = store.content().await;
         store.stop().await;

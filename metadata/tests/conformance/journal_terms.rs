@@ -163,7 +163,7 @@ fn records_that_can_not_be_read_are_not_passed_over() {
         holders[1].away.store(true, Ordering::SeqCst);
         let refused = store.start().await.unwrap_err();
         assert!(
-            matches!(&refused, RecoverError::Unread { files, others }
+            matches!(&refused, RecoverError::UnreadableFiles { files, others }
                 if files.len() == 1 && others.len() == 1),
             "{refused}"
         );

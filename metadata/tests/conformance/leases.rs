@@ -334,16 +334,16 @@ async fn each_process_has_a_clock_and_the_databases_counts(world: World) {
 /// A restored database may have an older lease generation than the drives, or none.
 async fn a_lease_never_has_a_generation_that_drives_have_seen(world: World) {
     let (metadata, one) = (&world.metadata, Uuid::from_u128(1));
-    metadata.raise_lease("sweep", 7).await.unwrap();
+    metadata.bump_lease_generation("sweep", 7).await.unwrap();
     assert_eq!(taken(metadata, one).await, Some(8));
-    metadata.raise_lease("sweep", 8).await.unwrap();
+    metadata.bump_lease_generation("sweep", 8).await.unwrap();
     let other = Uuid::from_u128(2);
     assert_eq!(
         taken(metadata, other).await,
         None,
         "its holder knows as much"
     );
-    metadata.raise_lease("sweep", 20).await.unwrap();
+    metadata.bump_lease_generation("sweep", 20).await.unwrap();
     let late = under(metadata, 8).put_worker_settings(orders("late")).await;
     assert_matches!(late, Err(MetadataError::LeaseLost(_)));
     assert_eq!(taken(metadata, other).await, Some(21));
@@ -360,7 +360,7 @@ fn a_lease_that_is_raised_while_it_is_taken_is_not_lowered_again() {
         let taking = tokio::spawn(async move { taken(&taker, one).await });
         stop.reached.acquire().await.unwrap().forget();
         let raiser = world.handle("raiser", None).await;
-        let raising = tokio::spawn(async move { raiser.raise_lease("sweep", 7).await });
+        let raising = tokio::spawn(async move { raiser.bump_lease_generation("sweep", 7).await });
         let mut monitor = shared_locks::monitor(&world).await;
         while !raising.is_finished() && !shared_locks::waits(&mut monitor, "raiser").await {
             tokio::task::yield_now().await;

@@ -235,7 +235,7 @@ async fn has_unread_changes(world: &World) -> bool {
 
 pub(crate) async fn due(world: &World, route: &Route) -> Vec<QueuedKey> {
     let deadline = Instant::now() + Duration::from_secs(300);
-    while world.metadata.feed_routes().await.unwrap() || has_unread_changes(world).await {
+    while world.metadata.enqueue_route_changes().await.unwrap() || has_unread_changes(world).await {
         assert!(Instant::now() < deadline, "the change log is not read");
     }
     while world.metadata.queue_compared_keys(route.id).await.unwrap() {}

@@ -4,7 +4,7 @@ use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::UploadEntry;
-use holdfast_metadata::command::{COMPLETED_UPLOAD_KEPT, UPLOAD_EXPIRY, WriteCondition};
+use holdfast_metadata::command::{COMPLETED_UPLOAD_RETENTION, UPLOAD_EXPIRY, WriteCondition};
 use holdfast_metadata::model::{
     CompletedUpload, StoredChecksum, Upload, UploadState, Usage, Versioning,
 };
@@ -160,7 +160,7 @@ async fn a_completed_upload_remembers_what_it_became(world: World) {
     assert_matches!(error, MetadataError::NoSuchUpload);
     world
         .clock
-        .advance_ms(COMPLETED_UPLOAD_KEPT.as_millis() as u64 - 1);
+        .advance_ms(COMPLETED_UPLOAD_RETENTION.as_millis() as u64 - 1);
     assert_eq!(world.metadata.expire_uploads(10).await.unwrap(), 0);
     world.clock.advance_ms(1);
     assert_eq!(world.metadata.expire_uploads(10).await.unwrap(), 1);
@@ -280,7 +280,7 @@ async fn a_condition_is_about_the_time_since_the_upload_began(world: World) {
         let mut complete = complete_of("b", upload, &[&part]);
         complete.condition = condition;
         let done = world.metadata.complete_upload(complete).await;
-        let conflict = matches!(done, Err(MetadataError::ChangedMeanwhile));
+        let conflict = matches!(done, Err(MetadataError::ChangedDuringUpload));
         assert!(conflict || done.is_ok(), "{key}: {done:?}");
         done.is_ok()
     };

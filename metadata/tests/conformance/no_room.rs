@@ -103,7 +103,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
     let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&disk.folder))).await;
     if has_journal {
         let config = journal::config(&file_stores, 1);
-        world.metadata.keep_journal(config).await.unwrap();
+        world.metadata.start_journal(config).await.unwrap();
     }
     let bucket = world.bucket("b").await;
     world.put("b", "before", 10, "e").await;
@@ -111,7 +111,9 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
         disk.fill();
         let (key, error) = write_until_refused(&world).await;
         match &error {
-            MetadataError::NoRoom(reason) => assert!(names(reason, disk.folder.path()), "{reason}"),
+            MetadataError::NoSpace(reason) => {
+                assert!(names(reason, disk.folder.path()), "{reason}")
+            }
             // The write is in the journal, and will reach the database when space is free.
             MetadataError::OutcomeUnknown(_) if has_journal => {}
             other => panic!("round {round}: {other}"),
@@ -121,7 +123,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
             let refused = world.metadata.put_object(world.put_of("b", "no", 1, "e"));
             let refused = refused.await.unwrap_err();
             assert!(
-                matches!(&refused, MetadataError::NoRoom(reason)
+                matches!(&refused, MetadataError::NoSpace(reason)
                 if names(reason, disk.folder.path())),
                 "{refused}"
             );
@@ -136,7 +138,7 @@ async fn full_and_back(disk: SmallDisk, has_journal: bool) {
             MetadataError::OutcomeUnknown(Some(op)) => {
                 assert_eq!(
                     world.metadata.resolve(op).await.unwrap(),
-                    Resolved::Happened
+                    Resolved::Committed
                 );
                 true
             }
@@ -164,7 +166,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
         let file_stores = journal::file_stores(drives.path(), 4);
         let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&disk.folder))).await;
         let config = journal::config(&file_stores, 1);
-        world.metadata.keep_journal(config).await.unwrap();
+        world.metadata.start_journal(config).await.unwrap();
         world.bucket("b").await;
         disk.fill();
         let (_, error) = write_until_refused(&world).await;
@@ -194,7 +196,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
         // Lose the database and the remaining original holder.
         holders[1].away.store(true, Ordering::SeqCst);
         let anew = drives.path().join("anew.db");
-        let restored = journal::restore(&anew, &file_stores, Permission::Careful).await;
+        let restored = journal::restore(&anew, &file_stores, Permission::LosslessOnly).await;
         restored.unwrap();
         let metadata = journal::open(&anew).await;
         assert_eq!(journal::content(&metadata).await, content);
@@ -212,7 +214,7 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
         let elsewhere = Arc::new(tempfile::tempdir().unwrap());
         let mut world = World::new(DatabaseLocation::Sqlite(Arc::clone(&elsewhere))).await;
         let config = journal::config(&file_stores, 1);
-        world.metadata.keep_journal(config).await.unwrap();
+        world.metadata.start_journal(config).await.unwrap();
         let bucket = world.bucket("b").await;
         world.put("b", "k", 10, "e").await;
         world.metadata.clone().close().await;
@@ -226,7 +228,7 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
         fs::copy(original, &database).unwrap();
         world.place = DatabaseLocation::Sqlite(Arc::clone(&disk.folder));
         disk.fill();
-        let recovered = journal::restore(&database, &file_stores, Permission::Careful).await;
+        let recovered = journal::restore(&database, &file_stores, Permission::LosslessOnly).await;
         let error = recovered.unwrap_err().to_string();
         assert!(names(&error, disk.folder.path()), "{error}");
         assert!(!error.contains("restore"), "{error}");
@@ -234,12 +236,12 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
         let opened = Metadata::open(&config, region(), world.clock.clone()).await;
         let error = opened.unwrap_err();
         assert!(
-            matches!(&error, OpenError::NoRoom(reason)
+            matches!(&error, OpenError::NoSpace(reason)
             if names(reason, disk.folder.path())),
             "{error}"
         );
         disk.make_room();
-        journal::restore(&database, &file_stores, Permission::Careful)
+        journal::restore(&database, &file_stores, Permission::LosslessOnly)
             .await
             .unwrap();
         let again = Metadata::open(&config, region(), world.clock.clone()).await;
@@ -273,7 +275,7 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
         metadata.put_policy(policy("standard")).await.unwrap();
         if has_journal {
             let config = journal::config(&file_stores, 1);
-            metadata.keep_journal(config).await.unwrap();
+            metadata.start_journal(config).await.unwrap();
         }
         World::around(metadata).await
     };
@@ -281,7 +283,8 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
         world.metadata.clone().close().await;
         if has_journal {
             let database = journal::database(disk.folder.path());
-            let recovered = journal::restore(&database, &file_stores, Permission::Careful).await;
+            let recovered =
+                journal::restore(&database, &file_stores, Permission::LosslessOnly).await;
             recovered.unwrap();
         }
         open().await
@@ -291,7 +294,7 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
         let refused = refused.await.unwrap_err();
         let is_named = |reason: &String| names(reason, disk.folder.path());
         assert!(
-            matches!(&refused, MetadataError::NoRoom(reason) if is_named(reason)),
+            matches!(&refused, MetadataError::NoSpace(reason) if is_named(reason)),
             "{refused}"
         );
         assert!(is_named(&world.metadata.writable().unwrap_err()));

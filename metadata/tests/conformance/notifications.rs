@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CompleteUpload;
 use holdfast_metadata::events::{
-    ChangeConsumer, DeadLetter, DeadLetterRetry, Letters, LogBounds, NotificationRule,
+    ChangeConsumer, DeadLetter, DeadLetterRetry, LetterSelection, LogBounds, NotificationRule,
     RetryOutcome, Webhook, WebhookDetail, webhook_consumer,
 };
 use holdfast_metadata::model::{BucketId, Change, ChangeCursor, Versioning};
@@ -322,10 +322,19 @@ async fn the_log_keeps_what_a_consumer_has_not_passed(world: World) {
     let begins = metadata.change_consumer(&slow).await.unwrap().unwrap();
     assert!(begins.cursor >= all[0].cursor || world.is_postgres());
 
-    metadata.pass_changes(&fast, all[5].cursor).await.unwrap();
-    metadata.pass_changes(&slow, all[2].cursor).await.unwrap();
+    metadata
+        .advance_consumer(&fast, all[5].cursor)
+        .await
+        .unwrap();
+    metadata
+        .advance_consumer(&slow, all[2].cursor)
+        .await
+        .unwrap();
     // Moving a cursor backwards has no effect.
-    metadata.pass_changes(&slow, all[1].cursor).await.unwrap();
+    metadata
+        .advance_consumer(&slow, all[1].cursor)
+        .await
+        .unwrap();
     assert!(trim(&world, BOUNDS, 3, 0).await.is_empty());
     assert_eq!(log(&world, 3).await, all[3..]);
     let backlog = metadata.change_backlog(all[2].cursor, 100).await.unwrap();
@@ -334,7 +343,10 @@ async fn the_log_keeps_what_a_consumer_has_not_passed(world: World) {
     let kept = metadata.numbered_notifications(one).await.unwrap();
     assert!(kept.is_some(), "changes are still under them");
 
-    metadata.pass_changes(&slow, all[5].cursor).await.unwrap();
+    metadata
+        .advance_consumer(&slow, all[5].cursor)
+        .await
+        .unwrap();
     assert!(trim(&world, BOUNDS, 3, 0).await.is_empty());
     log(&world, 0).await;
     let gone = metadata.numbered_notifications(one).await.unwrap();
@@ -371,7 +383,7 @@ async fn a_log_that_is_too_long_or_too_old_is_cut_and_counted(world: World) {
     }
     let all = log(&world, 8).await;
     metadata
-        .pass_changes(&punctual, all[7].cursor)
+        .advance_consumer(&punctual, all[7].cursor)
         .await
         .unwrap();
 
@@ -441,13 +453,14 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     };
     assert_eq!(next(start).await, None, "nobody asked");
     let ask = async |numbers: &[u64]| {
-        let these = Letters::These(numbers.iter().map(|number| place(*number)).collect());
+        let these =
+            LetterSelection::AtPositions(numbers.iter().map(|number| place(*number)).collect());
         metadata.retry_dead_letters(&hook, these).await
     };
     let missing = ask(&[1, 9]).await;
     assert_matches!(missing, Err(MetadataError::NotFound(_)));
     let none = metadata
-        .retry_dead_letters(&other, Letters::These(vec![place(1)]))
+        .retry_dead_letters(&other, LetterSelection::AtPositions(vec![place(1)]))
         .await;
     assert!(
         matches!(none, Err(MetadataError::NotFound(_))),
@@ -468,7 +481,7 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
         .unwrap();
     let first = first.unwrap();
     let settle = async |asked: &DeadLetterRetry, end: RetryOutcome| {
-        let settled = metadata.settle_dead_letter(&hook, asked.clone(), end);
+        let settled = metadata.record_dead_letter_retry(&hook, asked.clone(), end);
         settled.await.unwrap();
     };
     let refused = || RetryOutcome::Refused {
@@ -522,11 +535,11 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
     metadata.put_dead_letter(late).await.unwrap();
     assert_eq!(letters(&world, &hook).await, (4, 2));
     let discarded = metadata
-        .discard_dead_letters(&hook, Letters::These(vec![place(3)]))
+        .discard_dead_letters(&hook, LetterSelection::AtPositions(vec![place(3)]))
         .await;
     assert_eq!(discarded.unwrap(), 1);
     let gone = metadata
-        .discard_dead_letters(&hook, Letters::These(vec![place(3)]))
+        .discard_dead_letters(&hook, LetterSelection::AtPositions(vec![place(3)]))
         .await;
     assert_matches!(gone, Err(MetadataError::NotFound(_)));
     assert_eq!(letters(&world, &hook).await, (3, 1));
@@ -543,7 +556,7 @@ async fn all_letters_are_asked_for_or_discarded_page_by_page(world: World) {
     }
     let kept = letter_of(&other, 1, 1, "k");
     metadata.put_dead_letter(kept).await.unwrap();
-    let all = || Letters::After(ChangeCursor::default());
+    let all = || LetterSelection::After(ChangeCursor::default());
     let asked = metadata.retry_dead_letters(&hook, all()).await.unwrap();
     assert_eq!(asked, 1000);
     assert_eq!(letters(&world, &hook).await, (1000, 1000));

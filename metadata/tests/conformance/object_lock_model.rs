@@ -48,7 +48,12 @@ impl Model {
         retained || state.legal_hold == Some(true)
     }
 
-    fn may_retain(&self, old: Option<Retention>, new: Option<Retention>, bypass: Bypass) -> bool {
+    fn allows_retention_change(
+        &self,
+        old: Option<Retention>,
+        new: Option<Retention>,
+        bypass: Bypass,
+    ) -> bool {
         let Some(old) = old.filter(|old| old.until_ms > self.now_ms) else {
             return true;
         };
@@ -147,7 +152,7 @@ async fn one_step(world: &World, bucket: &Bucket, model: &mut Model, random: &mu
             let bypass = bypass(random);
             let old = model.versions[&(key.clone(), id.clone())].retention;
             let outcome = retain(world, &key, &id, new, bypass).await;
-            if model.may_retain(old, new, bypass) {
+            if model.allows_retention_change(old, new, bypass) {
                 outcome.unwrap();
                 model.versions.get_mut(&(key, id)).unwrap().retention = new;
             } else {

@@ -6,7 +6,7 @@ use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::placement::index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::repair::{
-    BlobWithDebts, FragmentDebt, ReserveTargets, SettleDebts, Settled,
+    BlobWithDebts, FragmentDebt, RepairedFragment, ReserveTargets, SettleDebts,
 };
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentIndex};
 use rand::rngs::StdRng;
@@ -105,7 +105,7 @@ async fn move_fragment(world: &World, placed: &BlobLocation, index: FragmentInde
     };
     world.metadata.reserve_targets(reserve).await.unwrap();
     let from = placed.placement.drives[usize::from(index.0)];
-    let settled = vec![Settled { index, from, to }];
+    let settled = vec![RepairedFragment { index, from, to }];
     let settle = SettleDebts {
         blob,
         region: region(),

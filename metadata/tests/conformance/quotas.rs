@@ -42,7 +42,7 @@ async fn set(world: &World, bytes: Option<u64>, objects: Option<u64>) {
 }
 
 async fn stored(world: &World, bucket: &Bucket) -> (u64, u64) {
-    let Usage { versions, bytes } = world.metadata.bucket_stored(bucket.id).await.unwrap();
+    let Usage { versions, bytes } = world.metadata.bucket_quota_usage(bucket.id).await.unwrap();
     (versions, bytes)
 }
 

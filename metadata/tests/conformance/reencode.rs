@@ -13,7 +13,7 @@ use holdfast_metadata::placement::reencode::{
 };
 use holdfast_metadata::repair::inventory::{ClassifyFragment, FoundFragment, FragmentClass};
 use holdfast_metadata::repair::{
-    ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayDecision,
+    RepairedFragment, ReserveTargets, SettleDebts, Settlement, Stray, StrayDecision,
 };
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, Layout, Placement};
 use uuid::Uuid;
@@ -212,7 +212,7 @@ async fn a_new_generation_takes_the_old_ones_place(world: World) {
         BeginOutcome::Generation(Generation(1))
     );
     let made = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
-    assert_eq!(made, SwitchOutcome::Made);
+    assert_eq!(made, SwitchOutcome::Applied);
 
     let now = placement(&world, blob).await;
     assert_eq!(
@@ -258,7 +258,7 @@ async fn what_changed_meanwhile_is_not_switched(world: World) {
     assert_eq!(first, BeginOutcome::Generation(Generation(1)));
     assert_eq!(second, BeginOutcome::Generation(Generation(2)));
     let made = switch(&world, switch_of(blob, 0, 2, "copies:3", two)).await;
-    assert_eq!(made, SwitchOutcome::Made);
+    assert_eq!(made, SwitchOutcome::Applied);
     let late = switch(&world, switch_of(blob, 0, 1, "copies:3", one)).await;
     assert_eq!(late, SwitchOutcome::Not);
     let again = switch(&world, switch_of(blob, 0, 2, "copies:3", two)).await;
@@ -291,7 +291,7 @@ async fn no_attempt_gets_a_generation_twice(world: World) {
         assert_eq!(begun, BeginOutcome::Generation(Generation(generation)));
     }
     let made = switch(&world, switch_of(blob, 0, 3, "copies:3", &to)).await;
-    assert_eq!(made, SwitchOutcome::Made);
+    assert_eq!(made, SwitchOutcome::Applied);
     let begun = begin(&world, blob, 3, &to).await;
     assert_eq!(begun, BeginOutcome::Generation(Generation(4)));
     world
@@ -336,7 +336,7 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     let mut switch_to = switch_of(id, 0, 1, "copies:3", &to);
     switch_to.to.drives[1] = None;
     switch_to.debts = vec![(FragmentIndex(1), Some(to[1]))];
-    assert_eq!(switch(&world, switch_to).await, SwitchOutcome::Made);
+    assert_eq!(switch(&world, switch_to).await, SwitchOutcome::Applied);
 
     let owed = world.metadata.debt_page(None, 100).await.unwrap();
     assert_eq!(owed.len(), 1);
@@ -347,7 +347,7 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
         "the old debt is gone with its generation"
     );
     assert_eq!(owed[0].owed[0].index, FragmentIndex(1));
-    assert_eq!(owed[0].owed[0].meant, Some(to[1]));
+    assert_eq!(owed[0].owed[0].intended_drive_id, Some(to[1]));
     // Both late writes may still arrive. The old generation's fragment is a stray, and the new
     // generation's has a debt.
     world.clock.advance_ms(2 * GRACE_MS);
@@ -371,14 +371,14 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
         blob: id,
         region: region(),
         generation: Generation(1),
-        settled: vec![Settled {
+        settled: vec![RepairedFragment {
             index: target.0,
             from: None,
             to: target.1,
         }],
     };
     let settled = world.metadata.settle_debts(settle).await.unwrap();
-    assert_eq!(settled, Settlement::Made(vec![true]));
+    assert_eq!(settled, Settlement::Applied(vec![true]));
     assert_eq!(check_one_stray(&world, &late).await, StrayDecision::Doomed);
 }
 
@@ -397,7 +397,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
                 index: FragmentIndex(index),
             },
         };
-        world.metadata.note_found(ClassifyFragment {
+        world.metadata.record_found_fragment(ClassifyFragment {
             found,
             seen_on: None,
             quarantine_ms: 1000,
@@ -411,14 +411,17 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
     let under_way = find(1, 0, to[0]).await.unwrap();
     assert_eq!(under_way, FragmentClass::Known, "the attempt has noted it");
     let made = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
-    assert_eq!(made, SwitchOutcome::Made);
+    assert_eq!(made, SwitchOutcome::Applied);
     assert_eq!(find(1, 0, to[0]).await.unwrap(), FragmentClass::Placed);
-    assert_eq!(find(0, 4, elsewhere).await.unwrap(), FragmentClass::Noted);
+    assert_eq!(
+        find(0, 4, elsewhere).await.unwrap(),
+        FragmentClass::NewStray
+    );
     assert_eq!(find(0, 4, elsewhere).await.unwrap(), FragmentClass::Known);
 
     for index in 0..3 {
         let found = find(7, index, elsewhere).await.unwrap();
-        assert_eq!(found, FragmentClass::Noted, "{index}");
+        assert_eq!(found, FragmentClass::NewStray, "{index}");
     }
     assert_eq!(find(7, 0, elsewhere).await.unwrap(), FragmentClass::Known);
     // That generation is never reused. Its fragment is deleted only while the current generation is
@@ -442,7 +445,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
         blob,
         region: region(),
         generation: Generation(1),
-        settled: vec![Settled {
+        settled: vec![RepairedFragment {
             index: FragmentIndex(0),
             from: Some(to[0]),
             to: to[0],
@@ -514,7 +517,7 @@ async fn a_bucket_has_one_job_at_a_time(world: World) {
 async fn a_job_is_one_workers_until_its_lease_ends(world: World) {
     world.bucket("b").await;
     let (one, two) = (Uuid::now_v7(), Uuid::now_v7());
-    let take = |holder| world.metadata.take_reencode(holder, 1000);
+    let take = |holder| world.metadata.claim_reencode(holder, 1000);
     assert_eq!(take(one).await.unwrap(), None);
     let job = world
         .metadata

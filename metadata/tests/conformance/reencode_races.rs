@@ -16,7 +16,9 @@ use holdfast_metadata::model::{Bucket, Debt, DebtKind, Version};
 use holdfast_metadata::placement::reencode::{
     BeginMove, BeginOutcome, SwitchOutcome, SwitchPlacement,
 };
-use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, StrayDecision};
+use holdfast_metadata::repair::{
+    RepairedFragment, Reservation, ReserveTargets, SettleDebts, StrayDecision,
+};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{
     BlobId, DriveId, FragmentId, FragmentIndex, Generation, ManualClock, Placement,
@@ -226,7 +228,7 @@ async fn reencode_blob(
     };
     cue.wait().await;
     match metadata.switch_placement(switch).await.unwrap() {
-        SwitchOutcome::Made => scene.note(|outcomes| outcomes.moved += 1),
+        SwitchOutcome::Applied => scene.note(|outcomes| outcomes.moved += 1),
         SwitchOutcome::Not => {
             scene.note(|outcomes| outcomes.refused += 1);
             cue.wait().await;
@@ -247,7 +249,7 @@ async fn repair_fragment(drive: DriveId, metadata: &Metadata, scene: &Scene, cue
     };
     cue.wait().await;
     let reserved = metadata.reserve_targets(reserve).await.unwrap();
-    if reserved != Reservation::Made(vec![true]) {
+    if reserved != Reservation::Applied(vec![true]) {
         return;
     }
     scene.put(scene.seventh, 0, 2);
@@ -255,7 +257,7 @@ async fn repair_fragment(drive: DriveId, metadata: &Metadata, scene: &Scene, cue
         blob: scene.blob,
         region: region(),
         generation: Generation(0),
-        settled: vec![Settled {
+        settled: vec![RepairedFragment {
             index,
             from: Some(drive),
             to: scene.seventh,
@@ -317,7 +319,7 @@ async fn check(world: &World, scene: &Scene, seed: u64) {
     for placed in placed {
         let generation = placed.placement.generation;
         for (index, drive) in (0..).zip(&placed.placement.drives) {
-            let is_owed = owed.iter().any(|owed| {
+            let has_pending_copies = owed.iter().any(|owed| {
                 owed.blob.blob == scene.blob && owed.owed.iter().any(|one| one.index.0 == index)
             });
             let lies = drive.is_some_and(|drive| {
@@ -325,7 +327,7 @@ async fn check(world: &World, scene: &Scene, seed: u64) {
                 scene.on_drives.lock().unwrap().contains(&lying)
             });
             assert!(
-                lies || is_owed,
+                lies || has_pending_copies,
                 "seed {seed}: fragment {index} of generation {} is nowhere",
                 generation.0
             );

@@ -59,7 +59,7 @@ async fn the_object_moves_with_its_blobs_even_in_a_full_bucket(world: World) {
         assert_eq!(world.slices(&source).await[0].blob.blob, blob);
         assert_eq!(world.list_versions(query(&bucket, 10)).await.0, listed);
     }
-    let stored = metadata.bucket_stored(bucket.id).await.unwrap();
+    let stored = metadata.bucket_quota_usage(bucket.id).await.unwrap();
     assert_eq!((stored.versions, stored.bytes), (1, 10));
     let changes = world.changes_after(Default::default(), 6).await;
     let logged: Vec<_> = changes[2..4]
@@ -115,7 +115,14 @@ async fn a_bucket_with_versions_keeps_them_below_a_marker(world: World) {
     }
     assert_eq!(world.exact(&bucket, "a", &id).await.unwrap().etag, "e");
     // `a` and `b` keep a version each; the null versions of `c` and `d` were replaced.
-    assert_eq!(metadata.bucket_stored(bucket.id).await.unwrap().versions, 3);
+    assert_eq!(
+        metadata
+            .bucket_quota_usage(bucket.id)
+            .await
+            .unwrap()
+            .versions,
+        3
+    );
     invariants::check(&world).await;
 }
 

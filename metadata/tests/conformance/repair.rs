@@ -5,7 +5,7 @@
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts, SweepOutcome};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
-    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayDecision,
+    RepairedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray, StrayDecision,
 };
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation};
 
@@ -64,7 +64,7 @@ async fn settle(world: &World, blob: BlobId, from: Option<DriveId>, to: DriveId)
         blob,
         region: region(),
         generation: Generation(0),
-        settled: vec![Settled {
+        settled: vec![RepairedFragment {
             index: FragmentIndex(2),
             from,
             to,
@@ -154,10 +154,10 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
     let (old, new) = (world.drives[2], DriveId::generate());
     assert_eq!(
         reserve(&world, blob, 2, world.drives[3]).await,
-        Reservation::Made(vec![false]),
+        Reservation::Applied(vec![false]),
         "a drive has one fragment of a blob at most"
     );
-    let made = Reservation::Made(vec![true]);
+    let made = Reservation::Applied(vec![true]);
     assert_eq!(reserve(&world, blob, 2, new).await, made);
     assert_eq!(reserve(&world, blob, 2, new).await, made, "after a crash");
     assert!(strays(&world, new).await.is_empty(), "not due yet");
@@ -167,7 +167,7 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
     );
 
     let settled = settle(&world, blob, Some(old), new).await;
-    assert_eq!(settled, Settlement::Made(vec![true]));
+    assert_eq!(settled, Settlement::Applied(vec![true]));
     assert_eq!(drives_of(&world, blob).await[2], Some(new));
     assert!(owed(&world).await.is_empty());
     assert_eq!(
@@ -249,7 +249,11 @@ async fn only_old_copies_are_counted_and_may_go_early(world: World) {
     reserve(&world, all[1].blob, 2, old).await;
     let metadata = &world.metadata;
     let counted = metadata.old_copies().await.unwrap()[&old];
-    let moved = metadata.everywhere(all[0].blob).await.unwrap().remove(0);
+    let moved = metadata
+        .placements_in_all_regions(all[0].blob)
+        .await
+        .unwrap()
+        .remove(0);
     let len = moved.placement.layout.fragment_len(moved.len);
     assert_eq!(
         (counted.fragments, counted.bytes, counted.is_partial),
@@ -270,7 +274,7 @@ async fn what_has_changed_since_is_not_settled(world: World) {
     world.bucket("b").await;
     let blob = damaged(&world, "k").await;
     let (old, new, other) = (world.drives[2], DriveId::generate(), DriveId::generate());
-    let refused = Settlement::Made(vec![false]);
+    let refused = Settlement::Applied(vec![false]);
     reserve(&world, blob, 2, new).await;
     let wrong = settle(&world, blob, Some(world.drives[3]), new).await;
     assert_eq!(wrong, refused, "the placement says another drive");
@@ -284,11 +288,11 @@ async fn what_has_changed_since_is_not_settled(world: World) {
     assert_eq!(owed(&world).await.len(), 1, "it is owed still");
     // The fragment was found intact in place, so nothing was reserved and nothing moves.
     let settled = settle(&world, blob, Some(old), old).await;
-    assert_eq!(settled, Settlement::Made(vec![true]));
+    assert_eq!(settled, Settlement::Applied(vec![true]));
     assert!(owed(&world).await.is_empty());
     assert_eq!(
         settle(&world, blob, Some(old), new).await,
-        Settlement::Made(vec![true]),
+        Settlement::Applied(vec![true]),
         "a second repair that had reserved before moves it, which is as good"
     );
     let after = settle(&world, blob, Some(old), new).await;
@@ -309,7 +313,7 @@ async fn a_late_writer_leaves_a_stray(world: World) {
     }
     reserve(&world, blobs[0], 2, new).await;
     let settled = settle(&world, blobs[0], None, new).await;
-    assert_eq!(settled, Settlement::Made(vec![true]));
+    assert_eq!(settled, Settlement::Applied(vec![true]));
     world.delete("b", "deleted").await;
     world.clock.advance_ms(GRACE_MS);
     for garbage in world.metadata.due_garbage(None, 10).await.unwrap() {
@@ -355,17 +359,17 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
     world.metadata.report_debts(report).await.unwrap();
     assert_eq!(
         reserve(&world, blob, 2, old).await,
-        Reservation::Made(vec![false]),
+        Reservation::Applied(vec![false]),
         "it may be deleted at any moment"
     );
     assert_eq!(
         settle(&world, blob, Some(new), old).await,
-        Settlement::Made(vec![false])
+        Settlement::Applied(vec![false])
     );
     forget(&world, stray(blob, old)).await;
     assert_eq!(
         reserve(&world, blob, 2, old).await,
-        Reservation::Made(vec![true]),
+        Reservation::Applied(vec![true]),
         "once it is gone it may be written again"
     );
     world.clock.advance_ms(GRACE_MS);
@@ -398,14 +402,14 @@ async fn repair_delete_and_sweep_come_in_any_order(world: World) {
         for &actor in order {
             match (actor, done[actor]) {
                 (0, 0) => {
-                    if reserve(&world, blob, 2, new).await == Reservation::Made(vec![true]) {
+                    if reserve(&world, blob, 2, new).await == Reservation::Applied(vec![true]) {
                         on_disk.insert(new);
                     }
                 }
                 (0, _) => {
                     if on_disk.contains(&new)
                         && settle(&world, blob, Some(old), new).await
-                            == Settlement::Made(vec![true])
+                            == Settlement::Applied(vec![true])
                     {
                         moved += 1;
                     }

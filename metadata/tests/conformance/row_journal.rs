@@ -321,7 +321,7 @@ fn lost_changes_begin_a_new_chain_and_the_old_one_stays_usable() {
         }
         assert_eq!(
             world.metadata.region_journals().await.unwrap()[0]
-                .kept_from()
+                .oldest_retained_segment()
                 .stamp,
             0
         );

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::recovery::backup::{Restore, RestoreInto, Revocations, restore};
+use holdfast_metadata::recovery::backup::{Restore, RestoreTarget, Revocations, restore};
 use holdfast_metadata::recovery::row_journal::{RebuildProgress, Run, Survey, rebuild};
 use holdfast_types::DriveId;
 use sqlx::{Connection as _, PgConnection};
@@ -40,7 +40,7 @@ async fn recover(
         revocations: Revocations::default(),
         content: File::open(&file).unwrap(),
         file,
-        into: RestoreInto::Sqlite(database.clone()),
+        into: RestoreTarget::Sqlite(database.clone()),
         file_stores: Vec::new(),
         cluster: None,
         now_ms: START_MS,

@@ -47,10 +47,10 @@ pub(super) async fn admit(world: &World) {
     let keys = vec![OLD.to_owned(), NEW.to_owned()];
     world
         .metadata
-        .admit_master_keys(keys.clone())
+        .register_master_keys(keys.clone())
         .await
         .unwrap();
-    world.metadata.admit_master_keys(keys).await.unwrap();
+    world.metadata.register_master_keys(keys).await.unwrap();
 }
 
 async fn slices_of_sealed_blobs_count_content(world: World) {

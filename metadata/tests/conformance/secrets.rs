@@ -28,9 +28,12 @@ fn key(id: &str, description: &str) -> AccessKey {
 pub(crate) async fn rotate(metadata: &Metadata, keyring: &Keyring) -> String {
     let master = MasterKey::random(0);
     let id = master.id().to_string();
-    metadata.admit_master_keys(vec![id.clone()]).await.unwrap();
+    metadata
+        .register_master_keys(vec![id.clone()])
+        .await
+        .unwrap();
     keyring.add(master);
-    keyring.wrap_by(Some(id.clone()));
+    keyring.set_wrapping_key(Some(id.clone()));
     id
 }
 
@@ -90,7 +93,7 @@ async fn plain_secrets_are_encrypted_and_follow_the_master_key(world: World) {
     }
 
     // A process that lacks the master key neither reads a secret nor stores one in the clear.
-    keyring.wrap_by(None);
+    keyring.set_wrapping_key(None);
     assert!(keyring.remove(&new.parse().unwrap()));
     let error = metadata.key_secret("NEW").await.unwrap_err();
     assert!(error.to_string().contains(&new), "{error}");
@@ -111,7 +114,7 @@ async fn the_root_key_needs_no_master_key(world: World) {
     metadata.enable_secret_encryption().await.unwrap();
     assert!(metadata.set_root_key(root.clone(), false).await.unwrap());
     metadata.create_key(key("OTHER", "")).await.unwrap();
-    keyring.wrap_by(None);
+    keyring.set_wrapping_key(None);
     assert!(keyring.remove(&lost.parse().unwrap()));
     let own = Some(root.secret_key.clone());
     assert_eq!(secret(metadata, "ROOT").await.unwrap(), own);

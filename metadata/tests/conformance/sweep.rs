@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{
-    CondemnOutcome, GARBAGE_GRACE, OUTCOME_KEPT, ReportDebts, Resolved, SweepOutcome,
+    CondemnOutcome, GARBAGE_GRACE, OUTCOME_RETENTION, ReportDebts, Resolved, SweepOutcome,
 };
 use holdfast_metadata::model::{Debt, DebtKind, Garbage, OpId, Usage};
 use holdfast_metadata::placement::walk::PlacementWalk;
@@ -140,7 +140,7 @@ async fn a_dead_blob_never_lives_again(world: World) {
         "what is found now is a stray"
     );
     let resolved = world.metadata.resolve(blob.into()).await.unwrap();
-    assert_eq!(resolved, Resolved::Happened, "it was published once");
+    assert_eq!(resolved, Resolved::Committed, "it was published once");
 }
 
 async fn condemned_ids_are_never_published(world: World) {
@@ -192,8 +192,8 @@ async fn a_lost_reply_is_resolved_once_and_for_all(world: World) {
     for len in [0, 10] {
         let happened = world.put_of("b", "k", len, "e");
         world.metadata.put_object(happened.clone()).await.unwrap();
-        assert_eq!(resolve(happened.op).await, Resolved::Happened);
-        assert_eq!(resolve(happened.op).await, Resolved::Happened);
+        assert_eq!(resolve(happened.op).await, Resolved::Committed);
+        assert_eq!(resolve(happened.op).await, Resolved::Committed);
         let never = world.put_of("b", "k", len, "e");
         assert_eq!(resolve(never.op).await, Resolved::Never);
         assert_eq!(resolve(never.op).await, Resolved::Never);
@@ -202,7 +202,7 @@ async fn a_lost_reply_is_resolved_once_and_for_all(world: World) {
     }
     let delete = delete_of("b", "k", None);
     world.metadata.delete_object(delete.clone()).await.unwrap();
-    assert_eq!(resolve(delete.op).await, Resolved::Happened);
+    assert_eq!(resolve(delete.op).await, Resolved::Committed);
 }
 
 async fn old_outcomes_are_forgotten(world: World) {
@@ -216,7 +216,7 @@ async fn old_outcomes_are_forgotten(world: World) {
     world.clock.advance_ms(GRACE_MS);
     let blob = put.blob.unwrap().id;
     sweep(&world, blob).await;
-    let kept = OUTCOME_KEPT.as_millis() as u64;
+    let kept = OUTCOME_RETENTION.as_millis() as u64;
     world.clock.advance_ms(kept - GRACE_MS - 1);
     assert_eq!(world.metadata.expire_outcomes(100).await.unwrap(), 0);
     world.clock.advance_ms(1);
@@ -355,7 +355,7 @@ fn a_walk_passes_placements_that_cannot_be_read_and_says_so() {
         let damaged = sqlx::raw_sql(damage).execute(&mut connection).await;
         assert_eq!(damaged.unwrap().rows_affected(), 4);
         connection.close().await.unwrap();
-        let mut walk = PlacementWalk::of_newest();
+        let mut walk = PlacementWalk::from_start();
         let (mut found, mut hidden) = (Vec::new(), Vec::new());
         while let Some(page) = world.metadata.next_placements(&walk, 2).await.unwrap() {
             walk.pass(&page);

@@ -27,10 +27,10 @@ async fn opened(url: &str) -> Metadata {
         .unwrap()
 }
 
-fn transfer(on_drives: u64) -> Transfer {
+fn transfer(drives_epoch: u64) -> Transfer {
     Transfer {
         cluster: CLUSTER,
-        on_drives,
+        drives_epoch,
         rows: Rows::default(),
     }
 }
@@ -113,7 +113,7 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
             store.put(number).await;
         }
         let log = here.changes_after(ChangeCursor::default(), 10).await;
-        here.metadata.pass_changes(&reader, log[3].cursor).await.unwrap();
+        here.metadata.advance_consumer(&reader, log[3].cursor).await.unwrap();
         let generation = lease(&here.metadata).await;
         let before = rows(&here.metadata, &ELSEWHERE).await;
         let unseen = ahead(here, &reader, 6).await;
@@ -133,7 +133,7 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
         assert!(there.metadata.is_copy().await.unwrap());
         there.metadata.confirm_copy().await.unwrap();
         assert_eq!(rows(&there.metadata, &ELSEWHERE).await, before);
-        assert!(there.metadata.admit_copy().await.unwrap());
+        assert!(there.metadata.activate_copy().await.unwrap());
         let refused = into_postgres(&here.metadata, &url, &transfer(4)).await;
         assert_matches!(refused, Err(TransferError::NotEmpty));
         assert_eq!(lease(&there.metadata).await, generation + 1);
@@ -153,10 +153,10 @@ fn it_moves_to_postgres_and_back_row_by_row_and_no_reader_loses_its_place() {
         .await;
         let log = there.changes_after(ChangeCursor::default(), 16).await;
         assert!(log[15].cursor.number < log[12].cursor.number, "{log:?}");
-        there.metadata.pass_changes(&reader, log[12].cursor).await.unwrap();
+        there.metadata.advance_consumer(&reader, log[12].cursor).await.unwrap();
         let late = consumer(&there.metadata, "late").await;
         // A new consumer may start earlier if another test's transaction is still running.
-        there.metadata.pass_changes(&late, log[15].cursor).await.unwrap();
+        there.metadata.advance_consumer(&late, log[15].cursor).await.unwrap();
         let unseen = ahead(&there, &reader, 3).await;
         let before = rows(&there.metadata, &LOG).await;
 

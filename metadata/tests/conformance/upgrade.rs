@@ -4,7 +4,7 @@ use std::assert_matches;
 
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::{Metadata, OpenError};
-use holdfast_types::release::{OLDEST_PEER, OURS};
+use holdfast_types::release::{CURRENT_RELEASE, OLDEST_PEER};
 
 use super::object_lock::sql;
 use super::secrets::process;
@@ -32,7 +32,10 @@ fn gateway(number: u128, release: &str) -> ClusterProcess {
 async fn the_upgrade_finishes_when_the_last_older_process_has_left(world: World) {
     let (metadata, older) = (&world.metadata, gateway(1, OLDEST_PEER));
     metadata.announce(older.clone()).await.unwrap();
-    metadata.announce(gateway(2, OURS)).await.unwrap();
+    metadata
+        .announce(gateway(2, CURRENT_RELEASE))
+        .await
+        .unwrap();
     assert!(!metadata.finish_upgrade().await.unwrap());
     assert!(!metadata.is_upgraded().await.unwrap());
     assert_eq!(metadata.oldest_release().await.unwrap(), OLDEST_PEER);
@@ -40,7 +43,7 @@ async fn the_upgrade_finishes_when_the_last_older_process_has_left(world: World)
     metadata.leave(older.id).await.unwrap();
     assert!(metadata.finish_upgrade().await.unwrap());
     assert!(metadata.is_upgraded().await.unwrap());
-    assert_eq!(metadata.oldest_release().await.unwrap(), OURS);
+    assert_eq!(metadata.oldest_release().await.unwrap(), CURRENT_RELEASE);
 }
 
 async fn a_silent_older_process_counts_for_an_hour(world: World) {
@@ -60,7 +63,11 @@ fn an_older_process_that_had_already_connected_does_not_join_afterwards() {
         let refused = world.metadata.announce(gateway(1, OLDEST_PEER)).await;
         let message = refused.unwrap_err().to_string();
         assert!(message.contains("start a newer binary"), "{message}");
-        world.metadata.announce(gateway(2, OURS)).await.unwrap();
+        world
+            .metadata
+            .announce(gateway(2, CURRENT_RELEASE))
+            .await
+            .unwrap();
     });
 }
 

@@ -64,7 +64,7 @@ pub(crate) fn on_sqlite<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) 
         let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
         let file_stores = journal::file_stores(folder.path(), 3);
         let config = journal::config(&file_stores, 1);
-        world.metadata.keep_journal(config).await.unwrap();
+        world.metadata.start_journal(config).await.unwrap();
         story(world).await;
         journal::check_restorable(folder.path(), &file_stores).await;
     });
@@ -339,7 +339,7 @@ impl World {
             bucket: bucket.to_owned(),
             key: key.as_bytes().to_vec(),
             blob,
-            taken_len: None,
+            prefix_len: None,
             etag: etag.to_owned(),
             attributes: Attributes::default(),
             condition: WriteCondition::default(),

@@ -102,7 +102,7 @@ async fn a_process_without_the_key_changes_nothing(world: World) {
 async fn beside_an_older_release_nothing_new_wraps(world: World) {
     world
         .metadata
-        .admit_master_keys(vec![OLD.to_owned()])
+        .register_master_keys(vec![OLD.to_owned()])
         .await
         .unwrap();
     let older = ClusterProcess {

@@ -267,7 +267,7 @@ impl Lab {
             rebase_bytes: self.rebase_bytes,
             check_every: JournalConfig::CHECK_EVERY,
         };
-        if let Err(why) = metadata.keep_journal(config).await {
+        if let Err(why) = metadata.start_journal(config).await {
             metadata.close().await;
             return Err(why);
         }
@@ -285,7 +285,7 @@ impl Lab {
             file_stores: read.map(|s| Arc::new(s) as Arc<dyn FileStore>).collect(),
             permission: match insists {
                 true => Permission::RestoreFromDrives,
-                false => Permission::Careful,
+                false => Permission::LosslessOnly,
             },
         };
         recover(recovery).await
@@ -418,7 +418,7 @@ impl Process {
             bucket: BUCKET.to_owned(),
             key: key.as_bytes().to_vec(),
             blob: Some(blob),
-            taken_len: None,
+            prefix_len: None,
             etag: format!("etag of {key}"),
             attributes,
             condition: WriteCondition::default(),

@@ -78,7 +78,7 @@ async fn fill(folder: &Path) {
         rebase_bytes: u64::MAX,
         check_every: JournalConfig::CHECK_EVERY,
     };
-    metadata.keep_journal(config).await.unwrap();
+    metadata.start_journal(config).await.unwrap();
     metadata.close().await;
 }
 
@@ -108,7 +108,7 @@ fn the_process_that_restores() {
         let recovery = Recovery {
             database: folder.join("metadata.db"),
             file_stores: file_stores.collect(),
-            permission: Permission::Careful,
+            permission: Permission::LosslessOnly,
         };
         let before = peak_kib();
         recover(recovery).await.unwrap();

@@ -22,7 +22,7 @@ use super::transport::{Peer, Scheme};
 
 /// How proxies pass on the client's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum NamedBy {
+pub enum ClientAddressSource {
     /// No header is used. The client is the connection's peer.
     #[default]
     Nothing,
@@ -39,7 +39,7 @@ pub enum NamedBy {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Proxies {
     /// How the proxies pass on the client's address.
-    pub named_by: NamedBy,
+    pub named_by: ClientAddressSource,
     /// The addresses of trusted proxies. Empty by default.
     pub trusted: Networks,
 }
@@ -47,19 +47,19 @@ pub struct Proxies {
 impl Proxies {
     /// Whether this connection begins with the PROXY protocol.
     pub(crate) fn sends_proxy_header(&self, address: SocketAddr) -> bool {
-        self.named_by == NamedBy::ProxyProtocol && self.trusted.contains(address.ip())
+        self.named_by == ClientAddressSource::ProxyProtocol && self.trusted.contains(address.ip())
     }
 
     /// Returns whether this address is a trusted proxy, which may carry many clients.
     pub(super) fn is_trusted_proxy(&self, address: SocketAddr) -> bool {
-        self.named_by != NamedBy::Nothing && self.trusted.contains(address.ip())
+        self.named_by != ClientAddressSource::Nothing && self.trusted.contains(address.ip())
     }
 
     /// Returns these settings for a listener that does not read the PROXY protocol.
     #[must_use]
     pub fn without_proxy_protocol(&self) -> Self {
         match self.named_by {
-            NamedBy::ProxyProtocol => Self::default(),
+            ClientAddressSource::ProxyProtocol => Self::default(),
             _ => self.clone(),
         }
     }
@@ -73,16 +73,18 @@ impl Proxies {
     ) -> (Peer, Option<UnknownClient>) {
         let is_trusted = self.is_trusted_proxy(peer.address);
         let hops = match self.named_by {
-            NamedBy::Forwarded if is_trusted => forwarded::elements(headers),
-            NamedBy::XForwardedFor if is_trusted => forwarded::x_forwarded_for(headers),
+            ClientAddressSource::Forwarded if is_trusted => forwarded::elements(headers),
+            ClientAddressSource::XForwardedFor if is_trusted => forwarded::x_forwarded_for(headers),
             _ => Vec::new(),
         };
         let (mut sender, is_proxy) = match self.named_by {
-            NamedBy::ProxyProtocol => (peer, names_another_client(&forwarded::all(headers), peer)),
+            ClientAddressSource::ProxyProtocol => {
+                (peer, names_another_client(&forwarded::all(headers), peer))
+            }
             _ if hops.is_empty() => (peer, !forwarded::all(headers).is_empty()),
             _ => self.nearest_untrusted(hops, peer),
         };
-        if is_trusted && self.named_by == NamedBy::XForwardedFor {
+        if is_trusted && self.named_by == ClientAddressSource::XForwardedFor {
             sender.scheme = forwarded::x_forwarded_proto(headers).unwrap_or(sender.scheme);
         }
         (

@@ -122,7 +122,7 @@ impl CertsFolder {
             // An archive such as machine-m1.tar has a valid name too.
             if entry.path().is_dir() {
                 let name = entry.file_name();
-                holders.extend(Holder::in_entry(&self.0, &name.to_string_lossy()));
+                holders.extend(Holder::in_subfolder(&self.0, &name.to_string_lossy()));
             }
         }
         holders.sort_by_key(|it| (it.peer.clone(), it.folder.clone()));
@@ -262,7 +262,7 @@ impl CertsFolder {
                 revoked.push('\n');
             }
         }
-        write_changed(&self.path_of(REVOKED), &revoked, PUBLIC)?;
+        write_if_changed(&self.path_of(REVOKED), &revoked, PUBLIC)?;
         self.distribute_to_all()
     }
 
@@ -276,7 +276,7 @@ impl CertsFolder {
     fn revoked(&self) -> anyhow::Result<String> {
         Ok(self
             .read(REVOKED)?
-            .unwrap_or_else(|| REVOKED_HEAD.to_owned()))
+            .unwrap_or_else(|| REVOKED_HEADER.to_owned()))
     }
 
     /// Creates the next authority and the next secret, which are trusted but not used yet.
@@ -365,8 +365,8 @@ impl CertsFolder {
     fn distribute_to(&self, holder: &Holder) -> anyhow::Result<()> {
         let (folder, peer, files) = (&holder.folder, &holder.peer, holder.files());
         if let Some(authority) = self.authority()? {
-            write_changed(&files.authority, &self.trusted(&authority)?, PUBLIC)?;
-            write_changed(&folder.join(REVOKED), &self.revoked()?, PUBLIC)?;
+            write_if_changed(&files.authority, &self.trusted_roots(&authority)?, PUBLIC)?;
+            write_if_changed(&folder.join(REVOKED), &self.revoked()?, PUBLIC)?;
         }
         let mut lines = String::new();
         for name in [SECRET, SECRET_NEXT, SECRET_OLD] {
@@ -382,13 +382,13 @@ impl CertsFolder {
             }
         }
         if !lines.is_empty() {
-            write_changed(&holder.secret_file(), &lines, PRIVATE)?;
+            write_if_changed(&holder.secret_file(), &lines, PRIVATE)?;
         }
         Ok(())
     }
 
     /// The certificates of all trusted roots.
-    fn trusted(&self, authority: &Authority) -> anyhow::Result<String> {
+    fn trusted_roots(&self, authority: &Authority) -> anyhow::Result<String> {
         if !authority.is_root() {
             let missing = || {
                 format!(
@@ -398,11 +398,11 @@ impl CertsFolder {
             };
             return self.read(TRUSTED)?.with_context(missing);
         }
-        let mut trusted = authority.pem().to_owned();
+        let mut trusted_roots = authority.pem().to_owned();
         if let Some(next) = self.authority_in(AUTHORITY_NEXT)? {
-            trusted.push_str(next.pem());
+            trusted_roots.push_str(next.pem());
         }
-        Ok(trusted + &self.read(AUTHORITY_OLD)?.unwrap_or_default())
+        Ok(trusted_roots + &self.read(AUTHORITY_OLD)?.unwrap_or_default())
     }
 
     fn path_of(&self, name: &str) -> PathBuf {
@@ -441,7 +441,7 @@ pub(crate) fn has_content(file: &Path, text: &str) -> anyhow::Result<bool> {
     }
 }
 
-pub(crate) fn write_changed(file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+pub(crate) fn write_if_changed(file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     if has_content(file, text)? {
         return Ok(());
     }
@@ -468,7 +468,7 @@ const REPLACED: &str = "replaced";
 /// The trusted roots, in the folder of an intermediate authority.
 const TRUSTED: &str = "authority.pem";
 
-const REVOKED_HEAD: &str =
+const REVOKED_HEADER: &str =
     "# Revoked processes (node/n1) and certificate serial numbers, one per line.\n";
 
 #[cfg(test)]
@@ -478,7 +478,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("install.sh");
         std::fs::write(&file, "\u{feff}#!/bin/sh\n").unwrap();
-        super::write_changed(&file, "#!/bin/sh\n", 0o700).unwrap();
+        super::write_if_changed(&file, "#!/bin/sh\n", 0o700).unwrap();
         assert_eq!(std::fs::read(&file).unwrap(), b"#!/bin/sh\n");
     }
 }

@@ -43,7 +43,7 @@ impl Holder {
 
     /// Returns the holders in the subfolder `entry` of `root`, or none if it is not the folder of a
     /// process or a machine.
-    pub(super) fn in_entry(root: &Path, entry: &str) -> Vec<Self> {
+    pub(super) fn in_subfolder(root: &Path, entry: &str) -> Vec<Self> {
         match entry.split_once('-') {
             Some((MACHINE, name)) => Self::machine(root, name).map_or(Vec::new(), Vec::from),
             Some((role, name)) => {

@@ -43,7 +43,7 @@ pub(super) struct Plan {
 /// Returns the path of a second file beside `image`. When `recover-backup` recovers an earlier
 /// state into `image`, it writes the newest state of the journal (the continuous backup on the
 /// drives) there.
-pub(in crate::admin) fn newest_beside(image: &Path) -> PathBuf {
+pub(in crate::admin) fn newest_state_path(image: &Path) -> PathBuf {
     image.with_added_extension("newest")
 }
 
@@ -109,12 +109,14 @@ fn newer_states(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState
         Some(AccessSource::Postgres(url)) => vec![server(url)],
         None => {
             let files = [
-                Some(newest_beside(&args.file)),
+                Some(newest_state_path(&args.file)),
                 data.map(DataFolder::database),
             ];
             let files = files.into_iter().flatten().filter(|it| it.exists());
             let files = files.map(NewerState::File);
-            let aside = data.into_iter().flat_map(|it| set_aside(&it.database()));
+            let aside = data
+                .into_iter()
+                .flat_map(|it| set_aside_databases(&it.database()));
             let newer_states = files.chain(args.into.as_ref().map(server));
             newer_states
                 .chain(aside.map(NewerState::SetAside))
@@ -124,7 +126,7 @@ fn newer_states(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState
 }
 
 /// Returns the earlier databases that were moved aside from `database`, newest first.
-fn set_aside(database: &Path) -> Vec<PathBuf> {
+fn set_aside_databases(database: &Path) -> Vec<PathBuf> {
     let is_database = |path: &PathBuf| {
         let extension = path.extension().and_then(|it| it.to_str());
         // Skip the write-ahead log files, whose names have another `-`.

@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 use super::nodes::{Nodes, NodesArgs};
 use super::{Drives, backup_from_drives, create_output};
-use crate::admin::metadata::{newest_beside, print_summary, read};
+use crate::admin::metadata::{newest_state_path, print_summary, read};
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -121,7 +121,7 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     warn_of_unread_nodes(&drives, &info);
     if (point.is_some() || args.until.is_some() || args.id.is_some())
         && let (files, survey) = drives.journal().await?
-        && let Err(error) = recover_newest(&*files, survey, &info, &newest_beside(&to)).await
+        && let Err(error) = recover_newest(&*files, survey, &info, &newest_state_path(&to)).await
     {
         eprintln!(
             "the journal's newest state can't be recovered, so its revocations are unknown: {error:#}"

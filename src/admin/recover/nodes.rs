@@ -71,8 +71,9 @@ impl Nodes {
             Some(file) => Config::read(file)?.0,
             None => Config::default(),
         };
-        let store =
-            RemoteStore::new(config.with_renewal(config.peers.configured_client_identity()?)?);
+        let store = RemoteStore::new(
+            config.with_saved_renewal(config.peers.configured_client_identity()?)?,
+        );
         let mut members = Members::default();
         let (mut cluster, mut failures) = (None, Vec::new());
         for node in nodes {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use holdfast_net::HttpUrl;
 
 use super::secrets::{ENVIRONMENT, Secrets, read_existing};
-use crate::admin::certs::folder::{PRIVATE, write_changed};
+use crate::admin::certs::folder::{PRIVATE, write_if_changed};
 use crate::config::ALERTS_WEBHOOK;
 
 /// Returns the line for the environment file, which is empty if the webhook is to be removed.
@@ -36,5 +36,5 @@ pub(super) fn write(out: &Path, line: &str, secrets: &mut Secrets) -> anyhow::Re
     };
     secrets.environment = replaced(&secrets.environment);
     let file = out.join(ENVIRONMENT);
-    write_changed(&file, &replaced(&read_existing(&file)?), PRIVATE)
+    write_if_changed(&file, &replaced(&read_existing(&file)?), PRIVATE)
 }

@@ -28,7 +28,7 @@ use super::machine::Machine;
 use super::plan::Plan;
 use super::secrets::CERTS;
 use super::ssh::{Ssh, SshArgs};
-use super::{UNAPPLIED, plan_copy, rewrite};
+use super::{UNAPPLIED_MARKER, plan_copy, rewrite};
 use crate::admin::certs::CertsFolder;
 use crate::cli::folder as folder_value;
 
@@ -94,13 +94,13 @@ pub(crate) fn run(args: &ApplyArgs) -> anyhow::Result<()> {
         rewrite(&args.out)?;
         run.install_all()?;
     }
-    run.finish_change_of_servers()?;
+    run.finish_server_change()?;
     if run.must_apply_cluster_file() {
         run.apply_cluster_file()?;
     }
     if !run.awaits_restore() {
         run.replace_database_secrets()?;
-        run.confirm()?;
+        run.record_applied()?;
     }
     run.report()
 }
@@ -140,7 +140,7 @@ impl<'a> Run<'a> {
         for machine in removed.into_iter().filter(is_wanted) {
             if !targets
                 .iter()
-                .any(|it| it.check.leaving.contains(&machine.name))
+                .any(|it| it.check.leaving_servers.contains(&machine.name))
             {
                 continue;
             }
@@ -239,11 +239,11 @@ impl<'a> Run<'a> {
                 index + 1,
                 left.unwrap_or_default()
             );
-            self.wait_until_it_may_stop(target, target.restarts_holdfast())?;
+            self.wait_until_safe_to_stop(target, target.restarts_holdfast())?;
             self.targets[index].install_package()?;
             // Don't wait for a broken machine, because the folder may contain its fix.
             if !self.targets[index].installation.is_broken {
-                self.wait_until_it_serves_again(&self.targets[index])?;
+                self.wait_until_serving(&self.targets[index])?;
             }
             self.install_folder(index, options)?;
         }
@@ -252,11 +252,11 @@ impl<'a> Run<'a> {
 
     fn install_folder(&mut self, index: usize, options: &[&str]) -> anyhow::Result<()> {
         self.targets[index].install(&self.args.out, options)?;
-        self.wait_until_it_serves_again(&self.targets[index])?;
+        self.wait_until_serving(&self.targets[index])?;
         self.targets[index].record_installed(self.plan, &self.args.out)
     }
 
-    fn wait_until_it_serves_again(&self, target: &Target<'_>) -> anyhow::Result<()> {
+    fn wait_until_serving(&self, target: &Target<'_>) -> anyhow::Result<()> {
         if self.args.force || self.args.new_database {
             return Ok(());
         }
@@ -269,15 +269,20 @@ impl<'a> Run<'a> {
         })
     }
 
-    fn finish_change_of_servers(&mut self) -> anyhow::Result<()> {
+    fn finish_server_change(&mut self) -> anyhow::Result<()> {
         for index in 0..self.targets.len() {
             let target = &self.targets[index];
-            let (name, leaving) = (&target.machine.name, target.check.leaving.join(", "));
-            if leaving.is_empty() || !self.plan.has_machine(name) {
+            let (name, leaving_servers) = (
+                &target.machine.name,
+                target.check.leaving_servers.join(", "),
+            );
+            if leaving_servers.is_empty() || !self.plan.has_machine(name) {
                 continue;
             }
-            say!("\n{name}: dropping the former database servers ({leaving}) from its settings");
-            self.wait_until_it_may_stop(target, true)?;
+            say!(
+                "\n{name}: dropping the former database servers ({leaving_servers}) from its settings"
+            );
+            self.wait_until_safe_to_stop(target, true)?;
             self.install_folder(index, &["--finish"])?;
         }
         Ok(())
@@ -300,10 +305,10 @@ impl<'a> Run<'a> {
         let records = Vec::from_iter(
             self.targets
                 .iter()
-                .filter_map(|it| it.installation.applied.as_ref()),
+                .filter_map(|it| it.installation.applied_digest.as_ref()),
         );
         let has_changed = match records[..] {
-            [] => self.args.out.join(UNAPPLIED).exists(),
+            [] => self.args.out.join(UNAPPLIED_MARKER).exists(),
             _ => records.iter().any(|it| **it != cluster_digest(self.plan)),
         };
         has_changed && !self.awaits_restore()
@@ -322,7 +327,7 @@ impl<'a> Run<'a> {
             say!("\n{}: applying the cluster file", target.machine.name);
             self.wait_for(target, &["admin", "node", "list"])?;
             let mut action = vec!["admin", "apply", "/etc/holdfast/cluster.toml"];
-            if index + 1 < regions.len() || !self.skipped().is_empty() {
+            if index + 1 < regions.len() || !self.skipped_machines().is_empty() {
                 action.push("--partial");
             }
             ensure!(
@@ -340,9 +345,12 @@ impl<'a> Run<'a> {
     /// Checks that all machines serve, and records the plan as applied. It is not recorded while a
     /// machine is skipped or has unmerged files, because that machine may still need the cluster
     /// file.
-    fn confirm(&self) -> anyhow::Result<()> {
-        let is_complete =
-            self.skipped().is_empty() && self.targets.iter().all(|it| it.check.unmerged.is_empty());
+    fn record_applied(&self) -> anyhow::Result<()> {
+        let is_complete = self.skipped_machines().is_empty()
+            && self
+                .targets
+                .iter()
+                .all(|it| it.check.unmerged_files.is_empty());
         for target in self.targets.iter().filter(|it| it.is_node(self.plan)) {
             self.wait_for(target, &["ready"])?;
             if is_complete {
@@ -352,12 +360,12 @@ impl<'a> Run<'a> {
             }
         }
         if is_complete {
-            durable::remove_if_exists(&self.args.out.join(UNAPPLIED))?;
+            durable::remove_if_exists(&self.args.out.join(UNAPPLIED_MARKER))?;
         }
         Ok(())
     }
 
-    fn skipped(&self) -> Vec<&str> {
+    fn skipped_machines(&self) -> Vec<&str> {
         let names = self.args.skip.iter().map(String::as_str);
         names.filter(|it| self.plan.has_machine(it)).collect()
     }
@@ -399,7 +407,7 @@ impl<'a> Run<'a> {
     fn report(&self) -> anyhow::Result<()> {
         say!("");
         for target in &self.targets {
-            if let Some(folder) = &target.installation.leftover {
+            if let Some(folder) = &target.installation.leftover_folder {
                 let (host, remove) = (
                     &target.host.destination,
                     format!("rm -r {}", shell_word(folder)),
@@ -411,21 +419,21 @@ impl<'a> Run<'a> {
                 );
             }
         }
-        let mut unmerged = Vec::new();
+        let mut unmerged_files = Vec::new();
         for target in &self.targets {
-            let files = target.check.unmerged.iter();
-            unmerged.extend(files.map(|it| format!("{}:{it}", target.machine.name)));
+            let files = target.check.unmerged_files.iter();
+            unmerged_files.extend(files.map(|it| format!("{}:{it}", target.machine.name)));
         }
         ensure!(
-            unmerged.is_empty(),
+            unmerged_files.is_empty(),
             "files that were edited on the machines lack changes of the plan, which are in {}. Merge each into the \
              file beside it, delete it, restart its service when the node may stop, and run this command again",
-            unmerged.join(", ")
+            unmerged_files.join(", ")
         );
-        match self.skipped().join(", ").as_str() {
+        match self.skipped_machines().join(", ").as_str() {
             "" => say!("All machines have the plan and release {VERSION}."),
-            skipped => say!(
-                "All machines but {skipped} have the plan and release {VERSION}. Apply again later without --skip."
+            skipped_machines => say!(
+                "All machines but {skipped_machines} have the plan and release {VERSION}. Apply again later without --skip."
             ),
         }
         Ok(())

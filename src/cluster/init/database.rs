@@ -28,7 +28,7 @@ use super::folder::Files;
 use super::machine::Machine;
 use super::plan::Plan;
 use super::secrets::read_existing;
-use crate::admin::certs::folder::{PRIVATE, create_private_folder, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, read, write_if_changed};
 
 /// PostgreSQL's `max_connections`.
 pub(super) const MAX_CONNECTIONS: usize = 500;
@@ -53,7 +53,7 @@ impl DatabaseSecrets {
         let files = new_secrets(plan)?;
         create_private_folder(folder)?;
         for (name, text) in &files {
-            write_changed(&folder.join(name), text, PRIVATE)?;
+            write_if_changed(&folder.join(name), text, PRIVATE)?;
         }
         Ok(Self(files))
     }
@@ -98,7 +98,7 @@ impl DatabaseSecrets {
             if name == AUTHORITY {
                 text = format!("{}\n{text}", self.0[AUTHORITY].trim_end());
             }
-            write_changed(&folder.join(name), &text, PRIVATE)?;
+            write_if_changed(&folder.join(name), &text, PRIVATE)?;
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use self::own::{Creation, OwnAuthority};
 use super::folder::{Files, folder_of};
 use super::machine::Machine;
 use super::plan::Plan;
-use crate::admin::certs::folder::{PRIVATE, write_changed};
+use crate::admin::certs::folder::{PRIVATE, write_if_changed};
 
 #[derive(Debug, Default, Args)]
 pub(super) struct EdgeArgs {
@@ -172,7 +172,9 @@ impl Edge {
         let [cert, key] = &args.https[..] else {
             // Don't check the saved certificate's expiry. A new machine fetches the current
             // certificate from the others before it serves S3.
-            let saved = self.https.then(|| read(&out.join(PAIR), &out.join(PAIR)));
+            let saved = self
+                .https
+                .then(|| read(&out.join(HTTPS_PAIR_FILE), &out.join(HTTPS_PAIR_FILE)));
             return saved
                 .transpose()
                 .context("give the cluster's certificate again with --https");
@@ -214,7 +216,7 @@ impl Edge {
         if self.https {
             text += &format!(
                 "\n# The first certificate. `holdfast admin https set` keeps later ones in the data folder.\n\
-                 [tls]\ncert = \"/etc/holdfast/{PAIR}\"\nkey = \"/etc/holdfast/{PAIR}\"\n"
+                 [tls]\ncert = \"/etc/holdfast/{HTTPS_PAIR_FILE}\"\nkey = \"/etc/holdfast/{HTTPS_PAIR_FILE}\"\n"
             );
         }
         text
@@ -223,7 +225,7 @@ impl Edge {
 
 /// The names and texts of the folder's HTTPS files that the machines keep a copy of.
 pub(super) fn shared_files(plan: &Plan) -> impl Iterator<Item = (&'static str, &str)> {
-    let pair = plan.edge.pem.as_deref().map(|it| (PAIR, it));
+    let pair = plan.edge.pem.as_deref().map(|it| (HTTPS_PAIR_FILE, it));
     let own = plan.edge.own.iter().flat_map(OwnAuthority::shared_files);
     own.chain(pair)
 }
@@ -231,14 +233,14 @@ pub(super) fn shared_files(plan: &Plan) -> impl Iterator<Item = (&'static str, &
 /// Writes the files outside the machines' folders.
 pub(super) fn write(out: &Path, plan: &Plan) -> anyhow::Result<()> {
     if let Some(pem) = &plan.edge.pem {
-        write_changed(&out.join(PAIR), pem, PRIVATE)?;
+        write_if_changed(&out.join(HTTPS_PAIR_FILE), pem, PRIVATE)?;
     }
     if let Some(own) = &plan.edge.own {
         own.write(out)?;
     }
     for region in plan.regions() {
         if let Some(address) = plan.edge.address(region).filter(|it| it.shared.is_none()) {
-            write_changed(
+            write_if_changed(
                 &balancer_file(out, region),
                 &balancer::haproxy(plan, region, address),
                 PRIVATE,
@@ -263,7 +265,7 @@ pub(super) fn add_files(
     if !plan.nodes().contains(&machine) {
         return Ok(());
     }
-    let (edge, path) = (&plan.edge, format!("etc/holdfast/{PAIR}"));
+    let (edge, path) = (&plan.edge, format!("etc/holdfast/{HTTPS_PAIR_FILE}"));
     let file = folder_of(out, machine).join(&path);
     if let Some(own) = &edge.own {
         let hosts = edge.own_hosts(machine);
@@ -354,6 +356,6 @@ const fn scheme(is_https: bool) -> &'static str {
 }
 
 /// One file for the certificate and its key, so that they change together.
-const PAIR: &str = "https.pem";
+const HTTPS_PAIR_FILE: &str = "https.pem";
 /// All names that [`shared_files`] may return.
-pub(super) const SHARED_FILES: [&str; 3] = [PAIR, own::AUTHORITY, own::ISSUER];
+pub(super) const SHARED_FILES: [&str; 3] = [HTTPS_PAIR_FILE, own::AUTHORITY, own::ISSUER];

@@ -19,7 +19,7 @@ use super::machine::Machine;
 use super::plan::Plan;
 use super::plan_copy::{self, PlanCopy};
 use super::secrets::Secrets;
-use crate::admin::certs::folder::{PRIVATE, create_private_folder, has_content, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, has_content, write_if_changed};
 
 const INSTALL: &str = "install.sh";
 const CLUSTER_FILE: &str = "etc/holdfast/cluster.toml";
@@ -42,11 +42,11 @@ impl Files {
         let mut is_changed = false;
         for (path, text) in &self.0 {
             let file = folder.join(path);
-            is_changed |= ![CLUSTER_FILE, MEMBERSHIP, plan_copy::ON_MACHINE]
+            is_changed |= ![CLUSTER_FILE, MEMBERSHIP, plan_copy::PLAN_COPY_PATH]
                 .contains(&path.as_str())
                 && !has_content(&file, text)?;
             create_private_folder(file.parent().unwrap_or(folder))?;
-            write_changed(&file, text, if path == INSTALL { 0o700 } else { PRIVATE })?;
+            write_if_changed(&file, text, if path == INSTALL { 0o700 } else { PRIVATE })?;
         }
         Ok(is_changed)
     }
@@ -66,13 +66,13 @@ pub(super) fn write_all<'a>(
     for machine in plan.machines.iter().chain(plan.removed_servers()) {
         let mut files = files(out, plan, machine, secrets)?;
         if plan.has_machine(&machine.name) {
-            files.add(plan_copy::ON_MACHINE, &copy.text_for(machine)?);
+            files.add(plan_copy::PLAN_COPY_PATH, &copy.text_for(machine)?);
         }
         if files.write(&folder_of(out, machine))? {
             changed.push(machine);
         }
     }
-    write_changed(
+    write_if_changed(
         &out.join("root-key.env"),
         &client_variables(out, plan, secrets),
         PRIVATE,

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::DEFAULT_REGION;
-use holdfast_erasure::forecast::room::{NodeRoom, room};
+use holdfast_erasure::forecast::room::{NodeFreeSpace, room};
 use holdfast_erasure::forecast::what_if::{Unit, WhatIf, Writes};
 use holdfast_types::{
     Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Pool, Region, SizeRule,
@@ -25,7 +25,7 @@ const CANDIDATES: [&str; 9] = [
 
 /// The layout for three zones. With one zone down, it still has a fragment more than a read needs,
 /// which the cheaper 6+3 does not.
-const THREE_ZONES: &str = "7+5";
+const THREE_ZONE_LAYOUT: &str = "7+5";
 
 /// The assumed size of every drive. It is divisible by every fragment count up to 12, so that
 /// layouts of equal cost get exactly equal capacity.
@@ -98,7 +98,7 @@ impl<'a> Topology<'a> {
 
     /// Returns the layout with the highest capacity among those that allow reads and writes with
     /// one machine down, and with one zone down if there are three or more. Three zones get
-    /// [`THREE_ZONES`] if it qualifies.
+    /// [`THREE_ZONE_LAYOUT`] if it qualifies.
     pub(super) fn propose(&self) -> Layout {
         let candidates =
             CANDIDATES.map(|it| it.parse::<Layout>().expect("the candidates are valid"));
@@ -111,7 +111,7 @@ impl<'a> Topology<'a> {
                 && survives(layout, Failure::Machine)
                 && (self.zones() < 3 || survives(layout, Failure::Zone))
         };
-        let wide = THREE_ZONES.parse().expect("the layout is valid");
+        let wide = THREE_ZONE_LAYOUT.parse().expect("the layout is valid");
         if self.zones() == 3 && is_suitable(&wide) {
             return wide;
         }
@@ -167,7 +167,7 @@ impl<'a> Topology<'a> {
     }
 
     fn capacity_bytes(&self, layout: Layout) -> u64 {
-        let node = |machine: &Machine| NodeRoom {
+        let node = |machine: &Machine| NodeFreeSpace {
             zone: machine.zone.clone(),
             drives: vec![DRIVE_BYTES; machine.drives.len()],
             free_bytes: DRIVE_BYTES * machine.drives.len() as u64,

@@ -180,7 +180,7 @@ pub(super) fn drive_folder(text: &str) -> Result<String, String> {
             "{text} is a device: create a file system on it, mount it, and give the folder"
         ));
     }
-    let is_reserved = RESERVED.iter().any(|it| path.starts_with(it));
+    let is_reserved = RESERVED_FOLDERS.iter().any(|it| path.starts_with(it));
     if is_reserved || Path::new("/var/lib/holdfast").starts_with(&path) {
         return Err(format!(
             "the service can't use {text} as a drive: mount the disk elsewhere, such as /srv/disk1"
@@ -190,7 +190,7 @@ pub(super) fn drive_folder(text: &str) -> Result<String, String> {
 }
 
 /// Folders that the systemd unit hides or makes read-only, and those that a cluster uses for other things.
-const RESERVED: [&str; 11] = [
+const RESERVED_FOLDERS: [&str; 11] = [
     "/boot",
     "/efi",
     "/etc",

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 
 use crate::admin::certs::CertsFolder;
-use crate::admin::certs::folder::{PUBLIC, read, write_changed};
+use crate::admin::certs::folder::{PUBLIC, read, write_if_changed};
 
 /// Revokes the certificates of removed machines, which could otherwise keep renewing them. Returns
 /// the message for the user.
@@ -42,5 +42,5 @@ pub(super) fn write_revision(folder: &Path) -> anyhow::Result<()> {
     // Using the time keeps revisions increasing even if the folder was restored from a backup.
     let next = number.parse::<i64>().unwrap_or(0).saturating_add(1);
     let next = next.max(OffsetDateTime::now_utc().unix_timestamp());
-    write_changed(&file, &format!("{next} {digest}\n"), PUBLIC)
+    write_if_changed(&file, &format!("{next} {digest}\n"), PUBLIC)
 }

@@ -17,7 +17,7 @@ use super::machine::{DEFAULT_ZONE, Machine, MachineArg, checked_name, drive_fold
 use super::regions::{self, RegionLayout};
 use super::servers::{self, ServerChanges};
 use super::{InitArgs, secrets};
-use crate::admin::certs::folder::{PRIVATE, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, read, write_if_changed};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -74,7 +74,7 @@ impl Plan {
 
     pub(super) fn write(&self, out: &Path) -> anyhow::Result<()> {
         let text = format!("{HEADER}{}", toml::to_string(self)?);
-        write_changed(&out.join(FILE), &text, PRIVATE)
+        write_if_changed(&out.join(FILE), &text, PRIVATE)
     }
 
     pub(super) fn new(saved: Option<Self>, args: &InitArgs) -> anyhow::Result<Self> {
@@ -98,13 +98,13 @@ impl Plan {
         });
         match installs_database {
             true => servers::choose(&mut machines, &args.machines)?,
-            false => servers::check_none_wanted(&args.machines)?,
+            false => servers::check_no_database_roles(&args.machines)?,
         }
         ensure!(
             installs_database || args.leader.is_none(),
             "--leader has no effect on your own database: choose its leader with its own tools"
         );
-        servers::check_forgotten(saved.as_ref(), args)?;
+        servers::check_forget_args(saved.as_ref(), args)?;
         let server_changes = saved
             .as_ref()
             .map(|it| ServerChanges::after(it, &machines, &args.forget));
@@ -175,7 +175,7 @@ fn default_region(saved: Option<&Plan>, args: &InitArgs) -> anyhow::Result<Optio
     Ok(match (saved, &args.region) {
         (Some(saved), Some(region)) if saved.region != *region => bail!(
             "the first region is {} and can't change. To add a region, write its machines as \
-             NAME=IP,region={region}. {START_OVER}",
+             NAME=IP,region={region}. {START_OVER_HINT}",
             saved.region
         ),
         (_, Some(region)) => Some(region.clone()),
@@ -335,5 +335,5 @@ pub(super) mod layout_as_text {
 pub(super) const FILE: &str = "plan.toml";
 const HEADER: &str =
     "# Written by `holdfast cluster init`. Run that command again to change it.\n\n";
-pub(super) const START_OVER: &str =
+pub(super) const START_OVER_HINT: &str =
     "If no machine is installed yet, start over in a new folder with --out";

@@ -20,10 +20,10 @@ use super::edge;
 use super::machine::Machine;
 use super::plan::{self, Plan};
 use super::secrets::{DATABASE, ENVIRONMENT, Secrets, read_existing};
-use crate::admin::certs::folder::{PRIVATE, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, read, write_if_changed};
 
 /// Where a machine keeps its copy, below `/`.
-pub(super) const ON_MACHINE: &str = "etc/holdfast/plan-copy";
+pub(super) const PLAN_COPY_PATH: &str = "etc/holdfast/plan-copy";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PlanCopy {
@@ -45,7 +45,7 @@ impl PlanCopy {
         for (name, text) in secrets.database.iter().flat_map(|it| it.files()) {
             files.insert(format!("{DATABASE}/{name}"), text.clone());
         }
-        let state = Sha256::digest(serde_json::to_vec(&(&files, secrets.certs.trust()?))?);
+        let state = Sha256::digest(serde_json::to_vec(&(&files, secrets.certs.trust_files()?))?);
         let (state, mut history) = (hex::encode(&state[..8]), read_history(out)?);
         if history.last() != Some(&state) {
             history.push(state);
@@ -61,12 +61,12 @@ impl PlanCopy {
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         // The parser's message would quote a line, which may be a secret.
         let copy = toml::from_str(text).ok();
-        copy.with_context(|| format!("/{ON_MACHINE} is damaged"))
+        copy.with_context(|| format!("/{PLAN_COPY_PATH} is damaged"))
     }
 
     pub(super) fn plan(&self) -> anyhow::Result<Plan> {
         let text = self.files.get(plan::FILE);
-        Plan::parse(text.with_context(|| format!("/{ON_MACHINE} has no plan"))?)
+        Plan::parse(text.with_context(|| format!("/{PLAN_COPY_PATH} has no plan"))?)
     }
 
     /// Returns the copy for one machine. Only a database server gets the database's secrets. It may
@@ -97,7 +97,7 @@ pub(super) fn read_history(out: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 pub(super) fn write_history(out: &Path, history: &[String]) -> anyhow::Result<()> {
-    write_changed(&out.join(HISTORY), &(history.join("\n") + "\n"), PRIVATE)
+    write_if_changed(&out.join(HISTORY), &(history.join("\n") + "\n"), PRIVATE)
 }
 
 const HISTORY: &str = "history";

@@ -18,7 +18,7 @@ use super::secrets::{
 };
 use super::ssh::{Host, Installation, Ssh, SshArgs};
 use crate::admin::certs::CertsFolder;
-use crate::admin::certs::folder::{PRIVATE, create_private_folder, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, write_if_changed};
 use crate::cli::folder as folder_value;
 
 #[derive(Debug, Args)]
@@ -154,7 +154,7 @@ fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
     for (path, text) in files {
         let file = folder.join(path);
         create_private_folder(file.parent().unwrap_or(folder))?;
-        write_changed(&file, &text, PRIVATE)?;
+        write_if_changed(&file, &text, PRIVATE)?;
     }
     plan_copy::write_history(folder, &newest.history)?;
     for Source { name, .. } in sources

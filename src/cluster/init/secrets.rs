@@ -12,9 +12,9 @@ use holdfast_metadata::PostgresUrl;
 use holdfast_sealing::MasterKey;
 
 use super::database::{self, DatabaseSecrets};
-use super::plan::{Plan, START_OVER};
+use super::plan::{Plan, START_OVER_HINT};
 use crate::admin::certs::CertsFolder;
-use crate::admin::certs::folder::{PRIVATE, create_private_folder, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, create_private_folder, read, write_if_changed};
 use crate::config::environment_file::assignments;
 
 pub(super) struct Secrets {
@@ -46,7 +46,7 @@ impl Secrets {
              HOLDFAST_ACCESS_KEY={}\nHOLDFAST_SECRET_KEY={}\nHOLDFAST_MASTER_KEYS={master}\n{URL}={url}\n",
             root.access_key, root.secret_key
         );
-        write_changed(&out.join(ENVIRONMENT), &text, PRIVATE)
+        write_if_changed(&out.join(ENVIRONMENT), &text, PRIVATE)
     }
 
     /// Reads the secrets from `out`. `url` is the value of `--database`, which a later run may
@@ -75,7 +75,7 @@ impl Secrets {
         }
         ensure!(
             url.is_none_or(|url| url == secrets.variable(URL)),
-            "this cluster has another database. For a new password or host, edit {}. {START_OVER}",
+            "this cluster has another database. For a new password or host, edit {}. {START_OVER_HINT}",
             file.display()
         );
         secrets.master_key_ids()?;
@@ -104,7 +104,7 @@ impl Secrets {
             )
         })?;
         secrets.add_servers(&out.join(DATABASE), plan, forgotten)?;
-        write_changed(&file, &with_variable(&self.environment, URL, &url), PRIVATE)
+        write_if_changed(&file, &with_variable(&self.environment, URL, &url), PRIVATE)
     }
 
     /// The value of a variable of the environment file; empty if it is not set.
@@ -164,7 +164,7 @@ pub(super) fn check_unused(out: &Path) -> anyhow::Result<()> {
     ensure!(
         entries.next().is_none(),
         "{} is not empty and has no plan.toml. For a new cluster, name a new folder with --out. \
-         For an existing cluster, restore plan.toml from your backup, or {RECOVER}",
+         For an existing cluster, restore plan.toml from your backup, or {RECOVER_HINT}",
         out.display()
     );
     Ok(())
@@ -174,7 +174,7 @@ pub(super) fn check_unused(out: &Path) -> anyhow::Result<()> {
 pub(super) fn read_existing(file: &Path) -> anyhow::Result<String> {
     let Some(text) = read(file)? else {
         bail!(
-            "{} is missing. A new one would not match the installed machines: restore it from your backup, or {RECOVER}",
+            "{} is missing. A new one would not match the installed machines: restore it from your backup, or {RECOVER_HINT}",
             file.display()
         );
     };
@@ -184,6 +184,6 @@ pub(super) fn read_existing(file: &Path) -> anyhow::Result<String> {
 pub(super) const ENVIRONMENT: &str = "environment";
 pub(super) const CERTS: &str = "certs";
 pub(super) const DATABASE: &str = "database";
-const RECOVER: &str = "move the folder away and run `holdfast cluster recover MACHINE`";
+const RECOVER_HINT: &str = "move the folder away and run `holdfast cluster recover MACHINE`";
 pub(super) const MASTER_KEYS: &str = "HOLDFAST_MASTER_KEYS";
 pub(super) const URL: &str = "HOLDFAST_METADATA_URL";

@@ -77,7 +77,7 @@ impl ServerChanges {
     }
 }
 
-pub(super) fn check_forgotten(saved: Option<&Plan>, args: &InitArgs) -> anyhow::Result<()> {
+pub(super) fn check_forget_args(saved: Option<&Plan>, args: &InitArgs) -> anyhow::Result<()> {
     let servers = saved.map(Plan::all_servers).unwrap_or_default();
     for name in &args.forget {
         let Some(server) = servers.iter().find(|it| it.name == *name) else {
@@ -207,7 +207,7 @@ fn fill_one_site(
     Ok(())
 }
 
-pub(super) fn check_none_wanted(args: &[MachineArg]) -> anyhow::Result<()> {
+pub(super) fn check_no_database_roles(args: &[MachineArg]) -> anyhow::Result<()> {
     for arg in args {
         ensure!(
             !arg.is_witness() && arg.database != Some(true),

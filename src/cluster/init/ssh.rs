@@ -61,9 +61,9 @@ pub(super) struct Installation {
     /// Whether the machine has failed to serve since a run of `cluster apply` changed it.
     pub(super) is_broken: bool,
     /// The digest of the nodes, drives and layout that `cluster apply` last applied.
-    pub(super) applied: Option<String>,
+    pub(super) applied_digest: Option<String>,
     /// A machine's folder that was copied to the user's home by hand.
-    pub(super) leftover: Option<String>,
+    pub(super) leftover_folder: Option<String>,
     copy: String,
 }
 
@@ -110,7 +110,7 @@ impl Ssh {
         host.sudo = match last_line(&output.stdout).as_str() {
             "root" => "",
             "sudo" => "sudo -n ",
-            "sudo-with-password" => WITH_PASSWORD,
+            "sudo-with-password" => SUDO_WITH_PASSWORD,
             "no-sudo" => bail!("it has no sudo: install that, or add --ssh 'ssh -l root'"),
             "no-ip" => bail!("it lacks the program ip: install the package iproute2"),
             "other-address" => bail!("that machine does not have the address {address}"),
@@ -134,7 +134,7 @@ impl Ssh {
 
 impl Host<'_> {
     fn become_root(mut self) -> anyhow::Result<Self> {
-        if self.sudo != WITH_PASSWORD {
+        if self.sudo != SUDO_WITH_PASSWORD {
             return Ok(self);
         }
         let destination = self.destination.clone();
@@ -151,7 +151,7 @@ impl Host<'_> {
             // Send only the password, because sudo would treat the script's lines as further
             // attempts.
             let input = self.password_line.as_bytes();
-            let output = self.call(&format!("{WITH_PASSWORD}true"), input, Stdio::piped)?;
+            let output = self.call(&format!("{SUDO_WITH_PASSWORD}true"), input, Stdio::piped)?;
             if output.status.success() {
                 self.ssh.password.replace(Some(password));
                 return Ok(self);
@@ -188,8 +188,8 @@ impl Host<'_> {
             is_running: fact("running").is_some(),
             has_used_drives: fact("used-drives").is_some(),
             is_broken: fact("broken").is_some(),
-            applied: fact("applied"),
-            leftover: fact("leftover"),
+            applied_digest: fact("applied"),
+            leftover_folder: fact("leftover"),
             copy: copy.to_owned(),
         })
     }
@@ -289,7 +289,7 @@ fn failure(output: &Output) -> String {
 
 const SCRIPT: &str = include_str!("templates/remote.sh");
 /// With -k, sudo always reads the password, so that it never reaches the shell.
-const WITH_PASSWORD: &str = "sudo -k -S -p '' ";
+const SUDO_WITH_PASSWORD: &str = "sudo -k -S -p '' ";
 const PASSWORD_ATTEMPTS: usize = 3;
 const OPTIONS: [&str; 4] = [
     "ConnectTimeout=10",

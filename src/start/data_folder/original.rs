@@ -49,7 +49,10 @@ pub(crate) async fn last_served(
 /// Records that the store is served from this folder. Call this only after the metadata has the
 /// paths of the drives in use. Until then, a copied folder must still be recognized as a copy,
 /// because its metadata names the original's drives.
-pub(crate) async fn remember(metadata: &Metadata, data_folder: &Path) -> anyhow::Result<()> {
+pub(crate) async fn record_data_folder(
+    metadata: &Metadata,
+    data_folder: &Path,
+) -> anyhow::Result<()> {
     // A path that is not UTF-8 can't be recorded. The drives' paths are used instead.
     let Some(root) = data_folder.to_str() else {
         return Ok(());

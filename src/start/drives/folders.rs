@@ -52,7 +52,7 @@ pub(crate) fn check(root: &Path, requested: &RequestedSettings) -> anyhow::Resul
         let count = requested
             .drives
             .unwrap_or_else(|| count_numbered(&root, requested));
-        folders = numbered(&root, count);
+        folders = numbered_folders(&root, count);
     } else {
         check_listed(&root, requested, &folders)?;
     }
@@ -69,7 +69,7 @@ pub(crate) fn check(root: &Path, requested: &RequestedSettings) -> anyhow::Resul
     Ok(u16::try_from(folders.len()).unwrap_or(u16::MAX))
 }
 
-pub(crate) fn numbered(root: &Path, count: u16) -> Vec<PathBuf> {
+pub(crate) fn numbered_folders(root: &Path, count: u16) -> Vec<PathBuf> {
     let numbers = 1..=count;
     numbers.map(|number| drive_folder(root, number)).collect()
 }
@@ -106,7 +106,7 @@ fn check_listed(
         );
     }
     // Listing the default folders is the same as not listing them.
-    let defaults = numbered(root, count);
+    let defaults = numbered_folders(root, count);
     let is_default = |folder: &PathBuf| defaults.iter().any(|it| same_folder(it, folder));
     let are_defaults = folders.iter().all(is_default);
     for (index, (folder, typed)) in folders.iter().zip(&requested.folders).enumerate() {

@@ -37,7 +37,7 @@ pub(crate) async fn open(
     let store = LocalStore::open(fixed.cluster, drives.collect(), config.clone()).await;
     let store = Arc::new(store.context("can't open the drives")?);
     read_classes(metadata, &store).await?;
-    store.count_time();
+    store.start_timeout_clock();
     if metadata.is_embedded() {
         journal::start(metadata, &store, fixed.cluster).await?;
     } else {

@@ -42,7 +42,7 @@ impl Store {
         &self,
         requested: &RequestedSettings,
     ) -> anyhow::Result<(FixedSettings, Vec<FoundDrive>)> {
-        let fixed = fix_settings(&self.metadata, &self.data, requested).await?;
+        let fixed = load_or_init_settings(&self.metadata, &self.data, requested).await?;
         let (drives, changes) = drives(&self.metadata, &self.data, &fixed).await?;
         changes.record(&self.metadata, self.data.root()).await?;
         default_policy(&self.metadata, &fixed).await?;
@@ -63,7 +63,7 @@ fn requested(layout: &str, drives: u16) -> RequestedSettings {
 }
 
 /// Completes a first start with 2+1 on three drives.
-async fn finished(folder: &TempDir) -> (FixedSettings, Vec<FoundDrive>) {
+async fn load_existing_store(folder: &TempDir) -> (FixedSettings, Vec<FoundDrive>) {
     let store = Store::open(folder).await;
     let started = store.start(&requested("2+1", 3)).await.unwrap();
     store.close().await;
@@ -112,7 +112,7 @@ async fn a_first_start_that_is_cut_after_any_step_is_completed_by_the_next() {
     for drives_formatted in 0..=3 {
         let folder = TempDir::new().unwrap();
         let store = Store::open(&folder).await;
-        let fixed = fix_settings(&store.metadata, &store.data, &wanted)
+        let fixed = load_or_init_settings(&store.metadata, &store.data, &wanted)
             .await
             .unwrap();
         let formatted: Vec<FoundDrive> = (1..=drives_formatted)
@@ -143,7 +143,7 @@ async fn a_format_that_is_cut_half_way_is_completed() {
     let folder = TempDir::new().unwrap();
     let store = Store::open(&folder).await;
     let wanted = requested("2+1", 3);
-    fix_settings(&store.metadata, &store.data, &wanted)
+    load_or_init_settings(&store.metadata, &store.data, &wanted)
         .await
         .unwrap();
     // Formatting creates the folder and its subfolders first, and writes the identity last.
@@ -167,7 +167,7 @@ async fn a_cut_before_the_setting_leaves_nothing_that_counts() {
 #[tokio::test]
 async fn other_settings_than_the_first_ones_are_refused() {
     let folder = TempDir::new().unwrap();
-    finished(&folder).await;
+    load_existing_store(&folder).await;
     let store = Store::open(&folder).await;
     for (requested, what) in [
         (requested("4+2", 3), "layout 2+1"),
@@ -208,7 +208,7 @@ fn too_few_drives_are_refused_before_anything_is_made() {
 #[tokio::test]
 async fn an_emptied_drive_is_missing_and_never_formatted_again() {
     let folder = TempDir::new().unwrap();
-    let (_, first) = finished(&folder).await;
+    let (_, first) = load_existing_store(&folder).await;
     fs::remove_dir_all(&first[0].path).unwrap();
     fs::create_dir(&first[0].path).unwrap();
     fs::remove_dir_all(&first[1].path).unwrap();
@@ -234,7 +234,7 @@ async fn an_emptied_drive_is_missing_and_never_formatted_again() {
 #[tokio::test]
 async fn drives_that_changed_places_are_found() {
     let folder = TempDir::new().unwrap();
-    let (_, first) = finished(&folder).await;
+    let (_, first) = load_existing_store(&folder).await;
     let aside = first[0].path.with_file_name("aside");
     fs::rename(&first[0].path, &aside).unwrap();
     fs::rename(&first[1].path, &first[0].path).unwrap();
@@ -258,7 +258,7 @@ async fn drives_that_changed_places_are_found() {
 #[tokio::test]
 async fn a_missing_drive_whose_folder_another_took_points_nowhere() {
     let folder = TempDir::new().unwrap();
-    let (_, first) = finished(&folder).await;
+    let (_, first) = load_existing_store(&folder).await;
     fs::remove_dir_all(&first[0].path).unwrap();
     fs::rename(&first[1].path, &first[0].path).unwrap();
 
@@ -280,7 +280,7 @@ async fn a_missing_drive_whose_folder_another_took_points_nowhere() {
 #[tokio::test]
 async fn a_copied_drive_is_not_used_twice() {
     let folder = TempDir::new().unwrap();
-    let (_, first) = finished(&folder).await;
+    let (_, first) = load_existing_store(&folder).await;
     let copy = first[0].path.with_file_name("00");
     fs::create_dir(&copy).unwrap();
     fs::copy(
@@ -310,7 +310,7 @@ async fn a_copied_drive_is_not_used_twice() {
 #[tokio::test]
 async fn a_store_that_is_not_mounted_is_not_made_anew() {
     let folder = TempDir::new().unwrap();
-    let (fixed, _) = finished(&folder).await;
+    let (fixed, _) = load_existing_store(&folder).await;
     let data = DataFolder::lock(&folder.path().join("data")).unwrap();
     data.marker().write(fixed.cluster, false).unwrap();
     refuse_lost_database(&data).unwrap();
@@ -328,7 +328,7 @@ async fn a_store_that_is_not_mounted_is_not_made_anew() {
 #[tokio::test]
 async fn drives_without_their_database_are_refused_and_left_alone() {
     let folder = TempDir::new().unwrap();
-    let (fixed, first) = finished(&folder).await;
+    let (fixed, first) = load_existing_store(&folder).await;
     let data = DataFolder::lock(&folder.path().join("data")).unwrap();
     fs::remove_dir_all(data.database().parent().unwrap()).unwrap();
     let message = refuse_lost_database(&data).unwrap_err().to_string();
@@ -357,7 +357,7 @@ async fn a_foreign_drive_or_somebodys_files_stop_a_first_start() {
     let folder = TempDir::new().unwrap();
     let store = Store::open(&folder).await;
     let wanted = requested("copies:1", 1);
-    fix_settings(&store.metadata, &store.data, &wanted)
+    load_or_init_settings(&store.metadata, &store.data, &wanted)
         .await
         .unwrap();
     fs::create_dir_all(store.data.drive(1)).unwrap();

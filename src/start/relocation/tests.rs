@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::cli::ServeArgs;
-use crate::start::first_start::{fix_cluster_settings, plan_cluster};
+use crate::start::first_start::{load_or_init_cluster_settings, plan_cluster};
 use crate::start::settings::RequestedSettings;
 use crate::start::{Settings, prepare};
 
@@ -106,7 +106,7 @@ impl Store {
         };
         let ended = match into {
             true => relocation.to_postgres(None).await.map(drop),
-            false => relocation.to_data().await,
+            false => relocation.to_data_folder().await,
         };
         if ended.is_err() {
             // Wait for the remaining tasks, which a real crash would end immediately.
@@ -218,7 +218,8 @@ async fn a_store_in_a_cluster_is_served_by_that_alone() {
     let joins = async || {
         let metadata = open(&Database::Postgres(store.url.clone())).await?;
         let requested = RequestedSettings::default();
-        let joined = fix_cluster_settings(&metadata, &plan_cluster(&requested)?, &requested).await;
+        let joined =
+            load_or_init_cluster_settings(&metadata, &plan_cluster(&requested)?, &requested).await;
         metadata.close().await;
         joined
     };

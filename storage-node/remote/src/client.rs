@@ -4,7 +4,7 @@
 //! ([`RemoteStore::set_members`]). Their state is found by polling each node every second. That
 //! state is only a hint for ordering and timeouts. A node that does not respond to this process may
 //! respond to others, and is polled once more before a request fails for lack of its drives
-//! ([`FragmentStore::look_again`]).
+//! ([`FragmentStore::probe_offline_drives`]).
 //!
 //! A *link* is the connection to one node, and a *view* is the status that a node reports. The
 //! *spool* is a region's cache of blocks that were read from other regions.
@@ -30,7 +30,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_macros::boxed;
 use holdfast_net::peers::PeerIdentity;
-use holdfast_types::release::{OURS, at_least};
+use holdfast_types::release::{CURRENT_RELEASE, at_least};
 use holdfast_types::spool::Spool;
 use holdfast_types::{
     ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
@@ -49,15 +49,14 @@ use self::request_body::OutgoingBody;
 use self::spool::RemoteSpool;
 use self::zones::{Zone, Zones};
 use crate::message::{
-    Assessment, BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL,
-    SLOW_WRITE, TakeFolders, WAITED, describe, fragment_path, fragments_path, io_error,
-    parse_header,
+    Assessment, BAD_BLOCKS, DELETED, Failure, FormatFolders, GENERATION, MAX_LISTED, NodeView,
+    PROTOCOL, SLOW_WRITE, WAITED, describe, fragment_path, fragments_path, io_error, parse_header,
 };
 use crate::server::{BadFragment, NodeApi};
 use crate::wanted::WantedFragment;
 
 pub use self::drive_states::DriveConflict;
-pub use self::link::{NodeAddress, NodeAddressError, Unreached};
+pub use self::link::{NodeAddress, NodeAddressError, NodeUnreachable};
 
 /// A storage node that belongs to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,7 +90,7 @@ pub struct RemoteStore {
     /// all regions.
     region: Option<Region>,
     /// See [`FragmentStore::for_slow_writes`].
-    writes_slowly: bool,
+    allows_slow_writes: bool,
     spool: Option<Arc<RemoteSpool>>,
 }
 
@@ -151,7 +150,7 @@ impl RemoteStore {
             shared: Arc::new(shared),
             generation: None,
             region: None,
-            writes_slowly: false,
+            allows_slow_writes: false,
             spool: None,
         }
     }
@@ -168,7 +167,7 @@ impl RemoteStore {
     /// Returns a handle for a process in `region`. The blocks that it reads from other regions are
     /// cached in the spool on that region's nodes.
     #[must_use]
-    pub fn spooling_in(&self, region: Region) -> Self {
+    pub fn with_spool_in(&self, region: Region) -> Self {
         Self {
             spool: Some(Arc::new(RemoteSpool::new(Arc::clone(&self.shared), region))),
             ..self.clone()
@@ -176,14 +175,16 @@ impl RemoteStore {
     }
 
     /// Returns the drives outside the region to which this handle is restricted.
-    pub fn drives_elsewhere(&self) -> Vec<Drive> {
+    pub fn drives_in_other_regions(&self) -> Vec<Drive> {
         let drives = Arc::clone(&self.shared.drive_states.read().drives);
-        let hidden = drives.iter().filter(|drive| !self.shows(&drive.region));
+        let hidden = drives
+            .iter()
+            .filter(|drive| !self.includes_region(&drive.region));
         hidden.cloned().collect()
     }
 
     /// Whether this handle lists the drives and nodes of `region`.
-    fn shows(&self, region: &Region) -> bool {
+    fn includes_region(&self, region: &Region) -> bool {
         self.region.as_ref().is_none_or(|own| own == region)
     }
 
@@ -192,7 +193,9 @@ impl RemoteStore {
         let mut links = self.shared.links.write();
         let before = std::mem::take(&mut *links);
         for node in &members.nodes {
-            let existing = before.get(&node.name).filter(|link| link.is_to(node));
+            let existing = before
+                .get(&node.name)
+                .filter(|link| link.is_for_member(node));
             let link = existing
                 .cloned()
                 .unwrap_or_else(|| Arc::new(Link::new(node, &self.shared.peers)));
@@ -230,7 +233,7 @@ impl RemoteStore {
         let states = Arc::clone(&self.shared.drive_states.read());
         let members = Arc::clone(&self.shared.members.read());
         if !states.members.is_same_as(&members) {
-            self.look_again().await;
+            self.probe_offline_drives().await;
         }
     }
 
@@ -246,7 +249,7 @@ impl RemoteStore {
             members: request,
             ..DriveStates::of(&members, &links, &self.shared.zones)
         });
-        for link in links.into_iter().filter(|link| link.has_responded()) {
+        for link in links.into_iter().filter(|link| link.last_poll_succeeded()) {
             let view = link.view().ok();
             if let Some(cluster) = view.and_then(|view| awaited_cluster(&view, &members)) {
                 // Run in the background, because opening drives takes seconds and must not delay
@@ -264,7 +267,9 @@ impl RemoteStore {
     /// Returns the drives that are reported by a node other than their recorded one.
     pub fn conflicts(&self) -> Vec<DriveConflict> {
         let mut conflicts = self.shared.drive_states.read().conflicts.clone();
-        conflicts.retain(|it| self.shows(&it.recorded.region) || self.shows(&it.shown.region));
+        conflicts.retain(|it| {
+            self.includes_region(&it.recorded.region) || self.includes_region(&it.shown.region)
+        });
         conflicts
     }
 
@@ -272,7 +277,7 @@ impl RemoteStore {
     pub fn has_older_node(&self) -> bool {
         let links = self.shared.links.read();
         let mut views = links.values().filter_map(|link| link.last_view());
-        views.any(|view| !at_least(&view.version, OURS))
+        views.any(|view| !at_least(&view.version, CURRENT_RELEASE))
     }
 
     /// Returns each node with its latest status, or with an error message if it does not respond.
@@ -286,7 +291,11 @@ impl RemoteStore {
                 Some((node.clone(), view.map(Arc::unwrap_or_clone)))
             })
             // Keep the nodes that don't respond, because their region is unknown.
-            .filter(|(_, view)| !view.as_ref().is_ok_and(|view| !self.shows(&view.region)))
+            .filter(|(_, view)| {
+                !view
+                    .as_ref()
+                    .is_ok_and(|view| !self.includes_region(&view.region))
+            })
             .collect()
     }
 
@@ -307,7 +316,7 @@ impl RemoteStore {
     /// # Errors
     /// The node does not respond, or identifies itself as a different node.
     #[boxed]
-    pub async fn ask(&self, node: &Member) -> Result<NodeView, Unreached> {
+    pub async fn ask(&self, node: &Member) -> Result<NodeView, NodeUnreachable> {
         Link::new(node, &self.shared.peers).request_status().await
     }
 
@@ -317,13 +326,13 @@ impl RemoteStore {
     /// # Errors
     /// The node does not respond or rejects the request.
     #[boxed]
-    pub async fn take_folders(
+    pub async fn format_folders(
         &self,
         node: &Member,
         cluster: ClusterId,
         folders: Vec<String>,
-    ) -> Result<Vec<Drive>, Unreached> {
-        let request = TakeFolders { cluster, folders };
+    ) -> Result<Vec<Drive>, NodeUnreachable> {
+        let request = FormatFolders { cluster, folders };
         Link::new(node, &self.shared.peers)
             .post_json("drives", &request)
             .await
@@ -338,7 +347,10 @@ impl RemoteStore {
             .links
             .read()
             .iter()
-            .filter(|(_, link)| link.view().is_ok_and(|node| self.shows(&node.region)))
+            .filter(|(_, link)| {
+                link.view()
+                    .is_ok_and(|node| self.includes_region(&node.region))
+            })
             .map(|(name, link)| (name.clone(), Arc::clone(link)))
             .collect();
         let request = links.into_iter().map(async |(name, link)| {
@@ -360,7 +372,7 @@ impl RemoteStore {
     /// # Errors
     /// The node does not respond. It then reports the same findings again.
     #[boxed]
-    pub async fn noted(&self, node: &str, findings: &[BadFragment]) -> Result<(), Unreached> {
+    pub async fn noted(&self, node: &str, findings: &[BadFragment]) -> Result<(), NodeUnreachable> {
         let link = self.shared.links.read().get(node).cloned();
         match link {
             Some(link) => link.post_json("findings/noted", &findings).await,
@@ -408,7 +420,7 @@ impl RemoteStore {
 /// Makes a node open its drives of this cluster.
 async fn announce_cluster(link: Arc<Link>, cluster: ClusterId) {
     let folders = Vec::new();
-    let request = TakeFolders { cluster, folders };
+    let request = FormatFolders { cluster, folders };
     if let Err(error) = link.post_json::<Vec<Drive>>("drives", &request).await {
         tracing::debug!("naming the node's cluster failed and will be retried: {error}");
     }
@@ -434,7 +446,7 @@ impl FragmentStore for RemoteStore {
         }
         let mut headers = HeaderMap::new();
         add_generation_header(self.generation, &mut headers);
-        if self.writes_slowly {
+        if self.allows_slow_writes {
             headers.insert(SLOW_WRITE, 1.into());
         }
         Ok(writer::create(route, drive, header, headers))
@@ -531,7 +543,7 @@ impl FragmentStore for RemoteStore {
             Err(RequestError::Failed(failure)) => {
                 return Err(io_error(drive, format!("{failure:?}")));
             }
-            Err(RequestError::Unreached(error)) => return Err(io_error(drive, error)),
+            Err(RequestError::NodeUnreachable(error)) => return Err(io_error(drive, error)),
         };
         let lens = headers.iter().map(|header| header.block_len(0));
         let blocks = read_blocks(response, 0, lens.collect(), drive).await?;
@@ -555,7 +567,7 @@ impl FragmentStore for RemoteStore {
         let link = self.link(drive)?;
         let mut time_headers = HeaderMap::new();
         let result = link.add_deadline_headers(&mut time_headers).await;
-        result.map_err(|error| RequestError::Unreached(error).into_store_error(drive, id))?;
+        result.map_err(|error| RequestError::NodeUnreachable(error).into_store_error(drive, id))?;
         let describe = |headers: &mut HeaderMap| {
             headers.extend(time_headers);
             add_generation_header(self.generation, headers);
@@ -600,7 +612,9 @@ impl FragmentStore for RemoteStore {
 
     fn drives(&self) -> Vec<Drive> {
         let drives = Arc::clone(&self.shared.drive_states.read().drives);
-        let shown = drives.iter().filter(|drive| self.shows(&drive.region));
+        let shown = drives
+            .iter()
+            .filter(|drive| self.includes_region(&drive.region));
         shown.cloned().collect()
     }
 
@@ -676,7 +690,7 @@ impl FragmentStore for RemoteStore {
 
     fn for_slow_writes(&self) -> Option<Arc<dyn FragmentStore>> {
         Some(Arc::new(Self {
-            writes_slowly: true,
+            allows_slow_writes: true,
             ..self.clone()
         }))
     }
@@ -685,7 +699,7 @@ impl FragmentStore for RemoteStore {
         self.shared.zones.traffic()
     }
 
-    async fn look_again(&self) {
+    async fn probe_offline_drives(&self) {
         let request = Instant::now();
         let mut began = self.shared.polled_at.lock().await;
         // Concurrent callers that waited here share the result of one poll.
@@ -717,14 +731,14 @@ pub(crate) enum RequestError {
     /// The node responded with an error.
     Failed(Failure),
     /// The node gave no usable response.
-    Unreached(Unreached),
+    NodeUnreachable(NodeUnreachable),
 }
 
 impl RequestError {
     fn into_store_error(self, drive: DriveId, id: &FragmentId) -> StoreError {
         match self {
             Self::Failed(failure) => failure.into_store_error(drive, id),
-            Self::Unreached(unreached) => StoreError::Unavailable {
+            Self::NodeUnreachable(unreached) => StoreError::Unavailable {
                 drive,
                 state: DriveState::NotResponding,
                 reason: unreached.to_string(),

@@ -72,7 +72,7 @@ where
     /// Copies the next `len` bytes into a pooled buffer. A drive can write that buffer directly,
     /// and the connection can reuse its own.
     pub(crate) async fn take(&mut self, len: usize) -> Result<Bytes, FrameError> {
-        let (mut taken, mut filled) = (Buffer::new(len), 0);
+        let (mut buffer, mut filled) = (Buffer::new(len), 0);
         while filled < len {
             if self.buffered.is_empty() {
                 // Even an empty slice would keep the connection's buffer alive.
@@ -80,10 +80,10 @@ where
                 self.buffered = self.next_data().await?;
             }
             let part = self.buffered.len().min(len - filled);
-            self.buffered.copy_to_slice(&mut taken[filled..][..part]);
+            self.buffered.copy_to_slice(&mut buffer[filled..][..part]);
             filled += part;
         }
-        Ok(taken.freeze())
+        Ok(buffer.freeze())
     }
 
     async fn next_data(&mut self) -> Result<Bytes, FrameError> {
@@ -146,15 +146,15 @@ mod tests {
         let numbered = [&7_u64.to_le_bytes(), &block[..]].concat();
         let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &numbered).to_le_bytes();
         let mut sent = [&sum, &block[..]].concat();
-        let taken = Frames::new(in_pieces(&sent, 50_000))
+        let buffer = Frames::new(in_pieces(&sent, 50_000))
             .block(7, block.len())
             .await
             .unwrap();
-        assert!(taken == block && Buffer::is_aligned(&taken));
-        assert_eq!(checksum(7, &taken), sum[..]);
+        assert!(buffer == block && Buffer::is_aligned(&buffer));
+        assert_eq!(checksum(7, &buffer), sum[..]);
 
         // Free the buffer, so that the next read reuses the same memory.
-        drop(taken);
+        drop(buffer);
         sent[70_000] ^= 1;
         let changed = Frames::new(in_pieces(&sent, 50_000))
             .block(7, block.len())
@@ -171,8 +171,8 @@ mod tests {
         for at in 0..sent.len() {
             let mut changed = sent.clone();
             changed[at] ^= 1;
-            let taken = Frames::new(in_pieces(&changed, 64)).block(4, 5).await;
-            assert_eq!(taken, Err(FrameError::Corrupted(4)), "byte {at}");
+            let buffer = Frames::new(in_pieces(&changed, 64)).block(4, 5).await;
+            assert_eq!(buffer, Err(FrameError::Corrupted(4)), "byte {at}");
         }
     }
 }

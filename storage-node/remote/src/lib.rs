@@ -16,7 +16,7 @@ mod spool;
 mod wanted;
 
 pub use client::{
-    DriveConflict, Member, Members, NodeAddress, NodeAddressError, RemoteStore, Unreached,
+    DriveConflict, Member, Members, NodeAddress, NodeAddressError, NodeUnreachable, RemoteStore,
 };
 pub use message::{MAX_LISTED, NodeView, PROTOCOL, SpoolUsage, UnopenedDrive};
 pub use server::{BadFragment, Node, NodeApi, NodeConfig, NodeError};

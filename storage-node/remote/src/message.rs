@@ -43,7 +43,7 @@ pub(crate) const SLOW_WRITE: &str = "holdfast-slow-write";
 pub(crate) const SLOW_WRITE_PAUSE: Duration = Duration::from_secs(3600);
 /// When a delete expires, as `SESSION/MS`: the node's session id and the milliseconds since that
 /// session began.
-pub(crate) const WANTED_UNTIL: &str = "holdfast-wanted-until";
+pub(crate) const EXPIRES_AT: &str = "holdfast-wanted-until";
 /// The latest possible send time of a delete, on the same clock.
 pub(crate) const SENT: &str = "holdfast-sent";
 /// The result of a delete: `removed` or `absent`.
@@ -125,7 +125,7 @@ pub struct SpoolUsage {
 /// The query string of a poll, which announces that this release sends an [`Assessment`]. A node of
 /// release 0.23 waits for an assessment only if it has seen this string. Otherwise it may report
 /// itself intact without one.
-pub(crate) const ASSESSES: &str = "assesses=";
+pub(crate) const ASSESSMENT_QUERY: &str = "assesses=";
 
 /// A worker's message that tells a node whether it is *intact*: it has its drives, the gateways
 /// reach it, and no fragment waits to be rebuilt on it.
@@ -151,7 +151,7 @@ pub struct UnopenedDrive {
 /// A request to format a node's new folders as drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TakeFolders {
+pub(crate) struct FormatFolders {
     /// The cluster that the drives will belong to.
     pub(crate) cluster: ClusterId,
     /// The new folders to format. If empty, the node only opens its existing drives of this
@@ -266,7 +266,7 @@ pub(crate) fn io_error(drive: DriveId, what: impl ToString) -> StoreError {
 
 /// How long a delete may take to reach the node. This is shorter than any sender waits before
 /// retrying (`erasure/src/delete.rs`).
-pub(crate) const DELETE_WANTED_FOR: Duration = Duration::from_secs(20);
+pub(crate) const DELETE_TTL: Duration = Duration::from_secs(20);
 
 /// The path of a drive's fragments.
 pub(crate) fn fragments_path(drive: DriveId) -> String {

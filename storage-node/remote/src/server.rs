@@ -35,7 +35,7 @@ use tracing::Level;
 
 use self::marks::Marks;
 use self::response_body::ResponseBody;
-use crate::message::{Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
+use crate::message::{Failure, FormatFolders, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE};
 
 pub use self::findings::BadFragment;
 pub(crate) use self::marks::{AdvanceMark, EPOCH};
@@ -128,13 +128,13 @@ impl NodeApi {
         // Some requests skip the epoch check. A process with an outdated database must be able to
         // read the node's status and the drives' marks (their rollback counters), because that is
         // how it learns that it must stop. Certificate requests skip the check too.
-        let is_open = matches!(
+        let skips_epoch_check = matches!(
             (&head.method, &segments[..]),
             (&Method::GET, ["node"] | ["drives", _, "mark"])
                 | (&Method::POST, ["marks", "read"])
                 | (_, ["certificate"])
         );
-        if !is_open && let Some(store) = self.node.store() {
+        if !skips_epoch_check && let Some(store) = self.node.store() {
             self.marks.admit(&store, &head.headers).await?;
         }
         match (&head.method, &segments[..]) {
@@ -216,8 +216,8 @@ impl NodeApi {
                 Ok(ResponseBody::json(&()))
             }
             (&Method::POST, ["drives"]) => {
-                let TakeFolders { cluster, folders } = read_json(body).await?;
-                let drives = self.node.take_folders(cluster, folders).await;
+                let FormatFolders { cluster, folders } = read_json(body).await?;
+                let drives = self.node.format_folders(cluster, folders).await;
                 Ok(ResponseBody::json(&drives.map_err(Failure::invalid)?))
             }
             (&Method::POST, ["scrub"]) => {

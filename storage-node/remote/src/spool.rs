@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a lookup waits for a pending block.
-pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const MAX_LOOKUP_WAIT: Duration = Duration::from_secs(1);
 
-/// The response to a lookup begins with one state byte for each block. `HERE`: the block follows in
+/// The response to a lookup begins with one state byte for each block. `CACHED`: the block follows in
 /// the response. `CLAIMED`: the caller must fetch and upload it. `PENDING`: another reader is doing
 /// so.
-pub(crate) const HERE: u8 = 0;
+pub(crate) const CACHED: u8 = 0;
 pub(crate) const CLAIMED: u8 = 1;
 pub(crate) const PENDING: u8 = 2;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
-use super::{Disk, DiskFile, Stamp, Volume, VolumeSpace};
+use super::{Disk, DiskFile, FileStamp, Volume, VolumeSpace};
 
 /// A read-only view of a disk.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl Volume for ReadOnlyVolume {
         self.0.space()
     }
 
-    fn stamp(&self, path: &str) -> io::Result<Stamp> {
+    fn stamp(&self, path: &str) -> io::Result<FileStamp> {
         self.0.stamp(path)
     }
 
@@ -106,7 +106,7 @@ impl DiskFile for ReadOnlyFile {
         self.0.len_bytes()
     }
 
-    fn forget_cache(&self) {
-        self.0.forget_cache();
+    fn evict_cache(&self) {
+        self.0.evict_cache();
     }
 }

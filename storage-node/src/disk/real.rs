@@ -25,7 +25,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv, preadv2, retry_on_intr};
 use rustix::pipe::{SpliceFlags, splice};
 
 use super::spindle::Spindle;
-use super::{Cache, Disk, DiskFile, NamePages, Stamp, Volume, VolumeSpace, direct};
+use super::{Cache, Disk, DiskFile, FileStamp, NamePages, Volume, VolumeSpace, direct};
 
 /// Names in one batch of a directory listing. A batch covers a few directory blocks, each of which
 /// may cost a seek.
@@ -167,10 +167,10 @@ impl Volume for RealVolume {
         })
     }
 
-    fn stamp(&self, path: &str) -> io::Result<Stamp> {
+    fn stamp(&self, path: &str) -> io::Result<FileStamp> {
         let stats = std::fs::metadata(Path::new(&self.path).join(path))?;
         let changed_ns = i128::from(stats.ctime()) * 1_000_000_000 + i128::from(stats.ctime_nsec());
-        Ok(Stamp {
+        Ok(FileStamp {
             device: stats.dev(),
             inode: stats.ino(),
             changed_ns,
@@ -359,7 +359,7 @@ impl DiskFile for RealFile {
         Ok(self.file.metadata()?.len())
     }
 
-    fn forget_cache(&self) {
+    fn evict_cache(&self) {
         // Only a hint, so it is harmless if the file system does not support it.
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
     }

@@ -25,10 +25,10 @@ use bytes::Bytes;
 use holdfast_types::Buffer;
 use rustix::io::Errno;
 
-use super::{Cache, Disk, DiskFile, Stamp, Volume, VolumeSpace, read_joined};
+use super::{Cache, Disk, DiskFile, FileStamp, Volume, VolumeSpace, read_joined};
 use arm::Arm;
 use gate::Gate;
-use medium::{Fuse, Medium};
+use medium::{Medium, PowerSupply};
 
 pub use arm::Transfers;
 pub use gate::{Hang, Hanging};
@@ -213,7 +213,7 @@ impl SimDisk {
     /// Cuts the power of all `disks` at once, after a total of `operations` more operations have
     /// succeeded on them.
     pub fn cut_all_after<'d>(disks: impl IntoIterator<Item = &'d Self>, operations: u64) {
-        let fuse = Arc::new(Fuse::new(operations));
+        let fuse = Arc::new(PowerSupply::new(operations));
         for disk in disks {
             disk.with(|medium| medium.fuse = Some(Arc::clone(&fuse)));
         }
@@ -439,14 +439,14 @@ impl Volume for SimVolume {
         })
     }
 
-    fn stamp(&self, path: &str) -> io::Result<Stamp> {
+    fn stamp(&self, path: &str) -> io::Result<FileStamp> {
         let found = lock(&self.slot).clone();
         let found = found.ok_or(io::ErrorKind::NotFound)?;
         found.gate.read_only_call();
         let medium = lock(&found.medium);
         medium.check_power(medium.boot)?;
         let inode = medium.find(path)?;
-        Ok(Stamp {
+        Ok(FileStamp {
             device: medium.serial,
             inode,
             changed_ns: 0,
@@ -587,7 +587,7 @@ impl DiskFile for SimFile {
         self.read_only_call(|medium| medium.len(self.inode))
     }
 
-    fn forget_cache(&self) {
-        let _ = self.read_only_call(|medium| medium.forget_clean(self.inode));
+    fn evict_cache(&self) {
+        let _ = self.read_only_call(|medium| medium.evict_clean_pages(self.inode));
     }
 }

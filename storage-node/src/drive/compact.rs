@@ -24,9 +24,9 @@ use crate::format::segment::{self, Body, Record, Tombstone};
 const STEP_BYTES: usize = 1 << 20;
 /// Segments smaller than the full size divided by this are undersized, and are merged when there
 /// are many. They accumulate because each opening of the drive starts a new segment.
-const UNDERSIZED: u64 = 8;
+const UNDERSIZED_DIVISOR: u64 = 8;
 /// Number of undersized segments that are tolerated without merging.
-const UNDERSIZED_LEFT: usize = 8;
+const MAX_UNDERSIZED_SEGMENTS: usize = 8;
 /// A segment that the index's last checkpoint still needs can be compacted only after a new
 /// checkpoint. A checkpoint lists every segment, so its cost grows with their number. Compaction
 /// requests one only if the drive is full, or if the victims total this many bytes per segment.
@@ -36,7 +36,7 @@ const FREED_BYTES_PER_SEGMENT: u64 = 1 << 10;
 pub(super) struct Compaction {
     victim: u64,
     scanner: Scanner,
-    scanned: bool,
+    is_scan_done: bool,
     moved: Vec<FragmentId>,
 }
 
@@ -72,13 +72,13 @@ impl Appender {
             Err(error) => {
                 let segment = compaction.victim;
                 tracing::warn!(drive = %core.id, segment, %error, "compaction was aborted");
-                self.pin(segment);
+                self.exclude_from_compaction(segment);
             }
         }
     }
 
     /// Excludes a segment from compaction until the drive is reopened.
-    fn pin(&mut self, segment: u64) {
+    fn exclude_from_compaction(&mut self, segment: u64) {
         if let Some(segment) = self.segments.get_mut(&segment) {
             segment.pinned = true;
         }
@@ -95,11 +95,11 @@ impl Appender {
                 Some(**number) != active && !segment.pinned && !segment.is_foreign
             })
         };
-        let undersized = |segment: &Segment| segment.len < size / UNDERSIZED;
+        let undersized = |segment: &Segment| segment.len < size / UNDERSIZED_DIVISOR;
         let has_many_undersized =
-            sealed().filter(|(_, segment)| undersized(segment)).count() > UNDERSIZED_LEFT;
+            sealed().filter(|(_, segment)| undersized(segment)).count() > MAX_UNDERSIZED_SEGMENTS;
         let mut victims = sealed().filter(|(_, segment)| match undersized(segment) {
-            true => has_many_undersized || segment.kept_bytes() == 0,
+            true => has_many_undersized || segment.needed_bytes() == 0,
             false => segment.is_mostly_dead(),
         });
         let (&victim, first) = victims.next()?;
@@ -122,12 +122,12 @@ impl Appender {
             Ok(scanner) => Some(Compaction {
                 victim,
                 scanner,
-                scanned: false,
+                is_scan_done: false,
                 moved: Vec::new(),
             }),
             Err(failure) => {
                 self.core.health.record(&failure, &self.core.counters);
-                self.pin(victim);
+                self.exclude_from_compaction(victim);
                 None
             }
         }
@@ -143,14 +143,14 @@ impl Appender {
             .segments
             .get(&compaction.victim)
             .is_some_and(|victim| !victim.is_dead());
-        compaction.scanned |= !has_live_data;
-        while !compaction.scanned && self.buffer.len() < STEP_BYTES {
+        compaction.is_scan_done |= !has_live_data;
+        while !compaction.is_scan_done && self.buffer.len() < STEP_BYTES {
             let next = compaction
                 .scanner
                 .next()
                 .map_err(|failure| self.core.fail(failure))?;
             match next {
-                None => compaction.scanned = true,
+                None => compaction.is_scan_done = true,
                 Some(record) => {
                     self.copy_if_needed(compaction, &record, &mut moves, &mut tombstones)?
                 }
@@ -158,7 +158,7 @@ impl Appender {
         }
         self.append(|| {})?;
         let Some(target) = self.active.as_ref().map(|active| active.segment) else {
-            return Ok(compaction.scanned);
+            return Ok(compaction.is_scan_done);
         };
         self.since_checkpoint.moves += moves.len() as u64;
         for Move { id, old, new } in moves {
@@ -176,7 +176,7 @@ impl Appender {
                 .into_iter()
                 .for_each(|tombstone_range| target.tombstones.add(tombstone_range));
         }
-        Ok(compaction.scanned)
+        Ok(compaction.is_scan_done)
     }
 
     /// Copies a record to the buffer if it is still needed.
@@ -248,24 +248,24 @@ impl Appender {
         {
             // Some live records were unreadable and could not be copied, so keep the segment.
             tracing::error!(drive = %self.core.id, segment = victim, "keeping a damaged segment");
-            return self.pin(victim);
+            return self.exclude_from_compaction(victim);
         }
         if let Err(failure) = self.core.tree.remove(SEGMENTS, &segment::file_name(victim)) {
             self.core.health.record(&failure, &self.core.counters);
-            return self.pin(victim);
+            return self.exclude_from_compaction(victim);
         }
         self.segments.remove(&victim);
         self.should_find_victim = true;
         self.core.counters.compactions.one();
         for id in compaction.moved {
-            self.forget_older(&id, victim);
+            self.advance_oldest_segment(&id, victim);
         }
         usage::drop_unneeded_tombstones(&mut self.segments, Some(victim));
     }
 
     /// A fragment's `oldest` is the first segment that may hold a record of it. If that was the
     /// removed `victim`, sets it to the segment of the current record.
-    fn forget_older(&self, id: &FragmentId, victim: u64) {
+    fn advance_oldest_segment(&self, id: &FragmentId, victim: u64) {
         if let Ok(Some(packed)) = self.core.packed(id)
             && packed.oldest == victim
         {

@@ -11,23 +11,23 @@ use holdfast_types::{Drive, FragmentId};
 /// Number of bad fragments that marks a drive as damaged. One bad sector cannot hold this many.
 const DAMAGED_THRESHOLD: usize = 50;
 /// The window in which bad fragments are counted, and the time for which the drive stays marked.
-const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+const DAMAGE_WINDOW: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Default)]
 pub(super) struct Damage {
     /// The latest bad fragments, oldest first.
-    found: VecDeque<(FragmentId, Instant)>,
+    bad_fragments: VecDeque<(FragmentId, Instant)>,
     damaged_until: Option<Instant>,
 }
 
 impl Damage {
     pub(super) fn record(&mut self, id: &FragmentId, now: Instant) {
-        self.found
-            .retain(|(other, at)| other != id && now < *at + WEEK);
-        self.found.push_back((id.clone(), now));
-        if self.found.len() >= DAMAGED_THRESHOLD {
-            self.found.pop_front();
-            self.damaged_until = Some(now + WEEK);
+        self.bad_fragments
+            .retain(|(other, at)| other != id && now < *at + DAMAGE_WINDOW);
+        self.bad_fragments.push_back((id.clone(), now));
+        if self.bad_fragments.len() >= DAMAGED_THRESHOLD {
+            self.bad_fragments.pop_front();
+            self.damaged_until = Some(now + DAMAGE_WINDOW);
         }
     }
 
@@ -55,11 +55,11 @@ mod tests {
         let (mut damage, start, same) = (Damage::default(), Instant::now(), id());
         (0..2 * DAMAGED_THRESHOLD).for_each(|_| damage.record(&same, start));
         assert_eq!(damage.reason(|| start), None);
-        let later = start + WEEK;
+        let later = start + DAMAGE_WINDOW;
         (1..DAMAGED_THRESHOLD).for_each(|_| damage.record(&id(), later));
         assert_eq!(damage.reason(|| later), None);
         damage.record(&id(), later);
-        assert!(damage.reason(|| later + WEEK / 2).is_some());
-        assert_eq!(damage.reason(|| later + WEEK), None);
+        assert!(damage.reason(|| later + DAMAGE_WINDOW / 2).is_some());
+        assert_eq!(damage.reason(|| later + DAMAGE_WINDOW), None);
     }
 }

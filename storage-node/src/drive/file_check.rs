@@ -118,7 +118,7 @@ impl Check {
             id,
             step_began: Instant::now(),
             stage: Stage::Folders,
-            folders: tolerate(core, core.tree.list(FRAGMENTS))?.unwrap_or_default(),
+            folders: skip_if_unreadable(core, core.tree.list(FRAGMENTS))?.unwrap_or_default(),
             listing: None,
             after: None,
             differences: Differences::new(core.index.file_count()),
@@ -129,7 +129,7 @@ impl Check {
 
     fn step(&mut self, core: &Core) -> Result<(), StoreError> {
         self.step_began = Instant::now();
-        while self.step_began.elapsed() < STEP {
+        while self.step_began.elapsed() < STEP_DURATION {
             match self.stage {
                 Stage::Folders => self.read_names(core)?,
                 Stage::Index | Stage::Suspects => self.read_index(core)?,
@@ -146,7 +146,7 @@ impl Check {
             return self.open_next_folder(core);
         };
         let page = pages.next().transpose().during(Op::List, &folder);
-        let Some(names) = tolerate(core, page)?.flatten() else {
+        let Some(names) = skip_if_unreadable(core, page)?.flatten() else {
             return Ok(());
         };
         let ids = names.iter().filter_map(|it| it.parse::<FragmentId>().ok());
@@ -171,7 +171,7 @@ impl Check {
             .volume
             .list_pages(&folder)
             .during(Op::List, &folder);
-        self.listing = tolerate(core, pages)?.map(|pages| (folder, pages));
+        self.listing = skip_if_unreadable(core, pages)?.map(|pages| (folder, pages));
         Ok(())
     }
 
@@ -188,7 +188,7 @@ impl Check {
                 Slot::File => {}
             }
             self.after = Some(id);
-            if self.step_began.elapsed() >= STEP {
+            if self.step_began.elapsed() >= STEP_DURATION {
                 return Ok(());
             }
         }
@@ -205,9 +205,9 @@ impl Check {
     fn check_file(&mut self, core: &Core, id: &FragmentId) -> Result<(), StoreError> {
         let path = large::path(id);
         let opened = core.tree.volume.open(&path).during(Op::Open, &path);
-        if tolerate(core, opened)?.is_none() {
+        if skip_if_unreadable(core, opened)?.is_none() {
             core.check_in_place()?;
-            large::forget_vanished(core, id, &path);
+            large::unindex_if_missing(core, id, &path);
             self.corrected = Some(id.clone());
         }
         Ok(())
@@ -234,7 +234,7 @@ impl Check {
                 }
             }
             opened => {
-                tolerate(core, opened)?;
+                skip_if_unreadable(core, opened)?;
                 self.checked_segments.insert(number);
             }
         }
@@ -244,7 +244,7 @@ impl Check {
 
 /// Returns `None` if a file or folder is missing or unreadable, so that the check continues with
 /// the others.
-fn tolerate<T>(core: &Core, result: Result<T, Failure>) -> Result<Option<T>, StoreError> {
+fn skip_if_unreadable<T>(core: &Core, result: Result<T, Failure>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(failure) if !is_disk_fault(&failure) => Err(core.fail(failure)),
@@ -289,7 +289,7 @@ impl Differences {
 
 /// The duration of a step. The calling worker throttles itself by pausing between steps, for at
 /// most this long. With longer steps the throttle could not limit the load on the drive.
-const STEP: Duration = Duration::from_millis(250);
+const STEP_DURATION: Duration = Duration::from_millis(250);
 const INDEX_PAGE: usize = 2000;
 /// About this many files are opened for each difference.
 const FILES_PER_BUCKET: u64 = 8;

@@ -16,7 +16,7 @@ use rustix::io::Errno;
 
 use super::damage::Damage;
 use super::handles::Closed;
-use super::outstanding::Outstanding;
+use super::outstanding::CallTracker;
 use crate::counters::Counters;
 use crate::disk::VolumeSpace;
 use crate::failure::{Failure, Op};
@@ -32,7 +32,7 @@ const LOW_INODES_PERCENT: u128 = 10;
 pub(crate) struct Health {
     drive: DriveId,
     conditions: Mutex<Conditions>,
-    calls: Arc<Outstanding>,
+    calls: Arc<CallTracker>,
 }
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ struct Conditions {
     /// Too many reads failed. Never cleared.
     failing: Option<String>,
     /// A write or sync failed. Never cleared.
-    broken: Option<String>,
+    write_failure: Option<String>,
     /// The drive is out of space. Cleared when space is free again.
     full: Option<String>,
     /// The percentage of free inodes, while it is low.
@@ -68,16 +68,16 @@ impl Health {
     }
 
     /// Returns the tracker of outstanding disk calls.
-    pub(super) const fn calls(&self) -> &Arc<Outstanding> {
+    pub(super) const fn calls(&self) -> &Arc<CallTracker> {
         &self.calls
     }
 
     /// Awaits `work` on this drive, but fails as soon as the drive is unresponsive.
-    pub(super) async fn unless_unresponsive<T>(
+    pub(super) async fn cancel_if_unresponsive<T>(
         &self,
         work: impl Future<Output = T>,
     ) -> Result<T, StoreError> {
-        let done = self.calls.unless_unresponsive(work).await;
+        let done = self.calls.cancel_if_unresponsive(work).await;
         done.ok_or_else(|| {
             let reason = self.calls.unresponsive_reason();
             let reason =
@@ -87,7 +87,7 @@ impl Health {
     }
 
     /// Returns the error for an I/O thread that exited without a result.
-    pub(super) fn stopped(&self) -> StoreError {
+    pub(super) fn thread_exited_error(&self) -> StoreError {
         let source = io::Error::other("the drive's I/O thread exited");
         StoreError::Io {
             drive: self.drive,
@@ -107,7 +107,7 @@ impl Health {
         }
         let reason = |text: &Option<String>, state| text.clone().map(|text| (state, text));
         reason(&conditions.failing, DriveState::Faulty)
-            .or_else(|| reason(&conditions.broken, DriveState::ReadOnly))
+            .or_else(|| reason(&conditions.write_failure, DriveState::ReadOnly))
             .or_else(|| reason(&conditions.full, DriveState::ReadOnly))
             .or_else(|| Some((DriveState::Online, conditions.damage.reason(Instant::now)?)))
             .or_else(|| {
@@ -135,12 +135,12 @@ impl Health {
     /// Whether a write has failed, or a read has recently.
     pub(super) fn has_errors(&self) -> bool {
         let conditions = self.conditions.lock();
-        conditions.broken.is_some() || conditions.read_errors > 0
+        conditions.write_failure.is_some() || conditions.read_errors > 0
     }
 
     /// Whether a write or sync has failed, so that this process never changes the drive again.
-    pub(super) fn is_broken(&self) -> bool {
-        self.conditions.lock().broken.is_some()
+    pub(super) fn has_write_failure(&self) -> bool {
+        self.conditions.lock().write_failure.is_some()
     }
 
     pub(super) fn is_index_damaged(&self) -> bool {
@@ -181,7 +181,8 @@ impl Health {
     /// stay full forever.
     pub(crate) fn check_deletable(&self) -> Result<(), StoreError> {
         let state = self.state();
-        let only_full = state.0 == DriveState::ReadOnly && self.conditions.lock().broken.is_none();
+        let only_full =
+            state.0 == DriveState::ReadOnly && self.conditions.lock().write_failure.is_none();
         if state.0 == DriveState::Online || only_full {
             Ok(())
         } else {
@@ -270,9 +271,9 @@ impl Health {
 
     fn set_broken(&self, failure: &Failure) {
         let mut conditions = self.conditions.lock();
-        if conditions.broken.is_none() {
+        if conditions.write_failure.is_none() {
             tracing::error!(drive = %self.drive, error = %failure, "drive is now read-only");
-            conditions.broken = Some(format!("no longer accepts writes: {failure}"));
+            conditions.write_failure = Some(format!("no longer accepts writes: {failure}"));
         }
     }
 

@@ -21,9 +21,9 @@ use parking_lot::RwLock;
 
 pub(super) use self::files::FileChange;
 pub(super) use self::load::{discard, load};
-use self::merged::Merged;
+use self::merged::MergeIterator;
 use self::run::Run;
-pub(super) use self::writer::{IndexWriter, Owner, WriteError};
+pub(super) use self::writer::{IndexOwner, IndexWriter, WriteError};
 use crate::failure::Failure;
 use crate::format::run::{Entry, Key};
 pub(crate) use crate::format::run::{Packed, Slot};
@@ -194,7 +194,7 @@ impl Index {
             let recent = recent.map(|(id, slot)| (Key::of(id), *slot));
             (recent.collect(), inner.runs.clone())
         };
-        let mut merged = Merged::new(recent, &runs, after.map(Key::of))?;
+        let mut merged = MergeIterator::new(recent, &runs, after.map(Key::of))?;
         let mut entries = Vec::new();
         while entries.len() < limit
             && let Some((key, slot)) = merged.next()?

@@ -31,12 +31,12 @@ pub(crate) struct Lanes {
     /// seeks.
     pub(super) prefetches: Arc<Semaphore>,
     pub(super) writes: Arc<Semaphore>,
-    held_bytes: Arc<AtomicU64>,
+    pending_bytes: Arc<AtomicU64>,
 }
 
 /// A guard that counts bytes as pending for a drive until it is dropped.
 pub(super) struct Held {
-    held_bytes: Arc<AtomicU64>,
+    pending_bytes: Arc<AtomicU64>,
     bytes: u64,
 }
 
@@ -47,7 +47,7 @@ impl Default for Lanes {
             reads: lane(),
             prefetches: lane(),
             writes: lane(),
-            held_bytes: Arc::default(),
+            pending_bytes: Arc::default(),
         }
     }
 }
@@ -55,9 +55,9 @@ impl Default for Lanes {
 impl Lanes {
     /// Counts `bytes` as pending. Fails if the drive is stalled and the total exceeds the limit.
     pub(super) fn hold(&self, health: &Health, bytes: u64) -> Result<Held, StoreError> {
-        let before = self.held_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let before = self.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
         let held = Held {
-            held_bytes: Arc::clone(&self.held_bytes),
+            pending_bytes: Arc::clone(&self.pending_bytes),
             bytes,
         };
         if before + bytes > scaled(MAX_PENDING_BYTES) as u64 && health.calls().oldest() > STALL_TIME
@@ -71,7 +71,7 @@ impl Lanes {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.held_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.pending_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -81,8 +81,8 @@ pub(super) async fn enter(
     lane: &Arc<Semaphore>,
 ) -> Result<OwnedSemaphorePermit, StoreError> {
     let permit = Arc::clone(lane).acquire_owned();
-    let permit = health.unless_unresponsive(permit).await?;
-    permit.map_err(|_| health.stopped())
+    let permit = health.cancel_if_unresponsive(permit).await?;
+    permit.map_err(|_| health.thread_exited_error())
 }
 
 /// Runs `work` on a blocking thread once the lane has a permit. If the caller is cancelled before
@@ -98,8 +98,8 @@ pub(super) async fn on_thread<T: Send + 'static>(
         let _permit = permit;
         work()
     });
-    let done = health.unless_unresponsive(job).await?;
-    done.unwrap_or_else(|_| Err(health.stopped()))
+    let done = health.cancel_if_unresponsive(job).await?;
+    done.unwrap_or_else(|_| Err(health.thread_exited_error()))
 }
 
 /// Like [`on_thread`], but runs a read of `len` bytes on the shared `short_reads` threads.
@@ -115,8 +115,8 @@ pub(super) async fn on_shared_thread<T: Send + 'static>(
         let _permit = permit;
         work()
     });
-    let done = health.unless_unresponsive(job).await?;
-    done.unwrap_or_else(|| Err(health.stopped()))
+    let done = health.cancel_if_unresponsive(job).await?;
+    done.unwrap_or_else(|| Err(health.thread_exited_error()))
 }
 
 /// Drops a value whose destructor does disk I/O on a blocking thread, once the lane has a permit.

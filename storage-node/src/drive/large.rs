@@ -59,7 +59,7 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
             }
             match core.check_in_place() {
                 Ok(()) => {
-                    forget_vanished(core, id, path);
+                    unindex_if_missing(core, id, path);
                     core.not_found(id)
                 }
                 Err(unavailable) => unavailable,
@@ -70,7 +70,7 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
 /// Removes a fragment from the index if its file is missing, so that it is no longer listed and can
 /// be written again. No write can start while the index has the fragment, and no delete can run
 /// while the removal lock is held. A missing file was therefore removed by another program.
-pub(super) fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
+pub(super) fn unindex_if_missing(core: &Core, id: &FragmentId, path: &str) {
     let _removal_lock = core.removal(id);
     let is_missing = matches!(core.slot(id), Ok(Some(Slot::File)))
         && core
@@ -114,10 +114,10 @@ pub(super) fn adopt(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreE
 }
 
 /// Evicts the fragment from the page cache, so that it is next read from the device.
-pub(super) fn forget_cache(core: &Core, id: &FragmentId) {
+pub(super) fn evict_cache(core: &Core, id: &FragmentId) {
     // If the open fails, the following read reports the error.
     if let Ok(file) = core.tree.volume.open(&path(id)) {
-        file.forget_cache();
+        file.evict_cache();
     }
 }
 
@@ -160,7 +160,7 @@ fn open_blocks(
     let file = open(core, &header.id, &path)?;
     let expected = Geometry::of(header);
     if first == 0 && cache == Cache::Use && file.is_first_read(0) {
-        core.time_missing_head(&*file);
+        core.time_header_miss(&*file);
         // If the checksum table fits into one page, the first blocks directly follow the *head*
         // (the header page and that page). One prefetch then loads both with a single seek.
         if expected.block_at(0) == 2 * HEAD_LEN as u64 && core.reads_seek() {
@@ -206,7 +206,7 @@ fn open_blocks(
 fn choose_cache(core: &Core, open: &OpenBlocks, blocks: Range<u64>) -> Cache {
     let range = open.geometry.block_at(blocks.start)..open.geometry.end_of_blocks(blocks.end);
     let is_direct = range.end >= range.start + MIN_DIRECT_READ_BYTES
-        && core.allowed(Cache::Bypass) == Cache::Bypass
+        && core.effective_cache(Cache::Bypass) == Cache::Bypass
         && !core.reads_seek()
         // Test the last page, because reading the header loads the first pages.
         && open.file.is_first_read(range.end - 1);

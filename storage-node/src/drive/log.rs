@@ -29,7 +29,7 @@ use self::checkpoints::SinceCheckpoint;
 use super::compact::Compaction;
 use super::index::{IndexWriter, Packed, Reservation};
 use super::lanes::Held;
-use super::recover::Recovered;
+use super::recover::RecoveredState;
 use super::usage::{Segment, TombstoneRange};
 use super::{Core, SEGMENTS};
 use crate::disk::{Cache, DiskFile, PAGE};
@@ -38,11 +38,11 @@ use crate::format::segment::{
     self, FileNote, Position, RecordOrigin, SegmentHead, Tombstone, Version,
 };
 use crate::format::summary;
-use crate::staged::Staged;
+use crate::staged::StagedFile;
 use crate::zero_fill::ZeroFill;
 
 /// The capacity of the job queue. Further writers wait for a free slot.
-const QUEUE: usize = 256;
+const JOB_QUEUE_LEN: usize = 256;
 /// A batch is closed at this size, which bounds the buffer and the first writer's latency.
 const BATCH_BYTES: usize = 2 << 20;
 
@@ -93,11 +93,14 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn start(core: Arc<Core>, recovered: Recovered) -> Result<Self, std::io::Error> {
-        let (sender, jobs) = mpsc::channel(QUEUE);
+    pub(super) fn start(
+        core: Arc<Core>,
+        recovered: RecoveredState,
+    ) -> Result<Self, std::io::Error> {
+        let (sender, jobs) = mpsc::channel(JOB_QUEUE_LEN);
         let name = format!("log-{:.8}", core.id.to_string());
         let mut appender = Appender::new(core, recovered.segments, recovered.writer);
-        if recovered.is_writable && !appender.core.health.is_broken() {
+        if recovered.is_writable && !appender.core.health.has_write_failure() {
             appender.checkpoint_at_opening();
         }
         let thread = std::thread::Builder::new()
@@ -138,7 +141,7 @@ impl Drop for Log {
 }
 
 /// The segment that is appended to.
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub(super) segment: u64,
     /// The segment's random id, which each of its records repeats.
     pub(super) generation: u64,
@@ -157,7 +160,7 @@ pub(super) struct Appender {
     pub(super) core: Arc<Core>,
     /// All segments, including the active one.
     pub(super) segments: BTreeMap<u64, Segment>,
-    pub(super) active: Option<Active>,
+    pub(super) active: Option<ActiveSegment>,
     pub(super) compaction: Option<Compaction>,
     /// Whether a record was deleted or a segment sealed since the last search for a segment to
     /// compact.
@@ -187,7 +190,7 @@ enum Effect {
 
 struct DeletedRecord {
     id: FragmentId,
-    was: Packed,
+    old_location: Packed,
     tombstone_range: TombstoneRange,
 }
 
@@ -231,7 +234,7 @@ impl Appender {
                 }
             };
             if let Some(first) = first {
-                self.serve(first, &mut jobs);
+                self.write_batch(first, &mut jobs);
             }
             self.compact();
             self.maintain_index();
@@ -239,7 +242,7 @@ impl Appender {
     }
 
     /// Writes `first` and the other queued jobs as one batch.
-    fn serve(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) {
+    fn write_batch(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) {
         std::thread::sleep(self.commit_delay.before(jobs.len()));
         let began = Instant::now();
         let mut len = first.len();
@@ -321,8 +324,8 @@ impl Appender {
                 }
             }
             Job::Delete(id, done) => {
-                let was = match self.core.packed(&id) {
-                    Ok(was) => was,
+                let old_location = match self.core.packed(&id) {
+                    Ok(old_location) => old_location,
                     Err(error) => {
                         Job::Delete(id, done).refuse(error);
                         return None;
@@ -330,8 +333,9 @@ impl Appender {
                 };
                 // A second delete of the same fragment in a batch waits for the same sync and
                 // reports `Absent`.
-                let was = was.filter(|_| deleted.insert(id.clone()));
-                let tombstone_range = was.map(|was| self.encode_delete(id, was));
+                let old_location = old_location.filter(|_| deleted.insert(id.clone()));
+                let tombstone_range =
+                    old_location.map(|old_location| self.encode_delete(id, old_location));
                 Effect::Delete {
                     tombstone_range,
                     done: Some(done),
@@ -350,20 +354,20 @@ impl Appender {
         })
     }
 
-    fn encode_delete(&mut self, id: FragmentId, was: Packed) -> DeletedRecord {
+    fn encode_delete(&mut self, id: FragmentId, old_location: Packed) -> DeletedRecord {
         let origin = self.next_origin();
-        let (oldest, newest) = (was.oldest, was.at.segment);
+        let (oldest, newest) = (old_location.oldest, old_location.at.segment);
         let tombstone = Tombstone {
             id: id.clone(),
             horizon: origin.at,
             oldest,
             newest,
-            deleted_len: was.len,
+            deleted_len: old_location.len,
         };
         let tombstone_range = self.add_tombstone(origin, &tombstone);
         DeletedRecord {
             id,
-            was,
+            old_location,
             tombstone_range,
         }
     }
@@ -419,7 +423,7 @@ impl Appender {
             .active
             .as_mut()
             .expect("a batch is made only for an active segment");
-        let cache = self.core.allowed(Cache::Bypass);
+        let cache = self.core.effective_cache(Cache::Bypass);
         let written = (self.buffer.write(&*active.file, active.tail, cache)).and_then(|()| {
             let appended = active.tail..active.tail + self.buffer.len() as u64;
             // Preallocated zeros stop at the segment size, so that the summary is at the end of the
@@ -499,9 +503,9 @@ impl Appender {
                 done,
             } => {
                 self.core.index.remove_packed(deleted.id);
-                self.free_pages(deleted.was);
-                if let Some(segment) = self.segments.get_mut(&deleted.was.at.segment) {
-                    segment.remove_live(deleted.was.len);
+                self.free_pages(deleted.old_location);
+                if let Some(segment) = self.segments.get_mut(&deleted.old_location.at.segment) {
+                    segment.remove_live(deleted.old_location.len);
                     self.should_find_victim |= segment.is_mostly_dead();
                 }
                 if let Some(active) = &self.active
@@ -546,7 +550,7 @@ impl Appender {
 
     /// Starts a new segment unless the active one still has space.
     pub(super) fn ensure_active(&mut self) -> Result<(), StoreError> {
-        let full = |active: &Active| active.tail >= self.core.config.segment_bytes;
+        let full = |active: &ActiveSegment| active.tail >= self.core.config.segment_bytes;
         if self.active.as_ref().is_some_and(|active| !full(active)) {
             return Ok(());
         }
@@ -562,7 +566,7 @@ impl Appender {
         Ok(())
     }
 
-    fn make_segment(&mut self) -> Result<Active, Failure> {
+    fn make_segment(&mut self) -> Result<ActiveSegment, Failure> {
         let number = self.next_segment;
         let generation = Uuid::new_v4().as_u64_pair().0;
         let name = segment::file_name(number);
@@ -572,7 +576,7 @@ impl Appender {
             segment: number,
             generation,
         });
-        let staged = Staged::create(&self.core.tree, &name)?;
+        let staged = StagedFile::create(&self.core.tree, &name)?;
         staged.write(&head, 0)?;
         // Never reuse a number that a file may have had. A full disk fails before this point and so
         // leaves no gap in the numbers. A gap after a checkpoint would force an index rebuild at
@@ -580,7 +584,7 @@ impl Appender {
         self.next_segment += 1;
         let file = (staged.publish(SEGMENTS, &name)).map_err(|error| error.into_failure(&name))?;
         let path = format!("{SEGMENTS}/{name}");
-        Ok(Active {
+        Ok(ActiveSegment {
             segment: number,
             generation,
             file,

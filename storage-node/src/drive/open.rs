@@ -8,13 +8,13 @@ use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{ClusterId, DriveState};
 use parking_lot::{Mutex, RwLock};
 
-use super::index::Owner;
+use super::index::IndexOwner;
 use super::log::Log;
 use super::recover::recover;
 use super::scan::Unusable;
 use super::seek_time::SeekTime;
 use super::watched::WatchedDisk;
-use super::{Core, FRAGMENTS, LocalDrive, Running, SEGMENTS};
+use super::{Core, FRAGMENTS, LocalDrive, OpenDrive, SEGMENTS};
 use crate::disk::{Disk as _, Volume};
 use crate::failure::{Context, Failure, Op};
 use crate::format::checkpoint;
@@ -63,7 +63,7 @@ pub(super) fn open(
     cluster: ClusterId,
     config: &DriveConfig,
     drive: &LocalDrive,
-) -> Result<Running, Absent> {
+) -> Result<OpenDrive, Absent> {
     let location = disk.location();
     let volume = identity::attach(disk, &location)?;
     check_identity(
@@ -90,9 +90,10 @@ pub(super) fn open(
     })?;
     let tree = Arc::new(Tree::new(volume, Arc::clone(&drive.counters)));
     // A drive that can't be written can still be read.
-    let tidied = tidy(&tree).inspect_err(|failure| drive.health.record(failure, &drive.counters));
-    let is_writable = tidied.is_ok() && !drive.health.is_broken();
-    let owner = Owner {
+    let tidied =
+        clean_up(&tree).inspect_err(|failure| drive.health.record(failure, &drive.counters));
+    let is_writable = tidied.is_ok() && !drive.health.has_write_failure();
+    let owner = IndexOwner {
         tree: Arc::clone(&tree),
         drive: config.id,
         inode: stamp.inode,
@@ -135,7 +136,7 @@ pub(super) fn open(
     let log = Log::start(Arc::clone(&core), recovered).map_err(|error| {
         Absent::faulty(format!("{location}: can't start its log thread: {error}"))
     })?;
-    Ok(Running { core, log })
+    Ok(OpenDrive { core, log })
 }
 
 fn check_identity(
@@ -159,7 +160,7 @@ fn check_identity(
 }
 
 /// Removes unpublished files from the staging folder, and makes published files durable.
-fn tidy(tree: &Tree) -> Result<(), Failure> {
+fn clean_up(tree: &Tree) -> Result<(), Failure> {
     for folder in [STAGING, FRAGMENTS, SEGMENTS] {
         tree.ensure_folder(folder)?;
     }

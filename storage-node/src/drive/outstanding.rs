@@ -5,7 +5,7 @@
 //! runs. When the oldest call exceeds its timeout, the drive is *unresponsive*, and operations stop
 //! waiting for it until that call returns.
 //!
-//! The task that refreshes the drives advances the clock with [`Outstanding::pass`]. A pause of the
+//! The task that refreshes the drives advances the clock with [`CallTracker::pass`]. A pause of the
 //! process or machine therefore does not count towards the timeout.
 
 use std::future::Future;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 /// The timeout of a call when little data is unsynced. Linux waits as long for a disk command
 /// before it resets the disk. A sync on a busy disk takes a second or two.
-pub(super) const LIMIT: Duration = Duration::from_secs(30);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes that even a slow, busy disk writes per second. The timeout grows with the unsynced bytes
 /// at this rate, because a sync writes them all and other calls wait for it.
 const MIN_WRITE_RATE: u64 = 16 << 20;
@@ -27,7 +27,7 @@ const MIN_WRITE_RATE: u64 = 16 << 20;
 const MAX_TIMEOUT_EXTENSION: Duration = Duration::from_secs(270);
 
 /// The outstanding disk calls of one drive.
-pub(crate) struct Outstanding {
+pub(crate) struct CallTracker {
     calls: Mutex<Calls>,
     unsynced_bytes: AtomicU64,
     /// The reason while the drive is unresponsive.
@@ -51,11 +51,11 @@ struct Call {
 
 /// A guard that keeps a call registered until it is dropped.
 pub(super) struct CallGuard<'o> {
-    tracker: &'o Outstanding,
+    tracker: &'o CallTracker,
     number: u64,
 }
 
-impl Default for Outstanding {
+impl Default for CallTracker {
     fn default() -> Self {
         Self {
             calls: Mutex::default(),
@@ -65,7 +65,7 @@ impl Default for Outstanding {
     }
 }
 
-impl Outstanding {
+impl CallTracker {
     /// Registers a call. `what` describes it in messages.
     pub(super) fn begin(&self, what: &'static str) -> CallGuard<'_> {
         let mut calls = self.calls.lock();
@@ -105,13 +105,13 @@ impl Outstanding {
     }
 
     /// Stops counting bytes that were synced or never will be.
-    pub(super) fn forget_unsynced(&self, bytes: u64) {
+    pub(super) fn subtract_unsynced(&self, bytes: u64) {
         self.unsynced_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     fn limit(&self) -> Duration {
         let seconds = self.unsynced_bytes.load(Ordering::Relaxed) / MIN_WRITE_RATE;
-        LIMIT + Duration::from_secs(seconds).min(MAX_TIMEOUT_EXTENSION)
+        CALL_TIMEOUT + Duration::from_secs(seconds).min(MAX_TIMEOUT_EXTENSION)
     }
 
     /// Updates whether the drive is unresponsive. The caller holds the lock on `calls`.
@@ -124,7 +124,7 @@ impl Outstanding {
             let changes = reason.is_some() != call.is_some();
             if changes {
                 *reason = call.map(|call| {
-                    let (what, seconds) = (call.what, LIMIT.as_secs());
+                    let (what, seconds) = (call.what, CALL_TIMEOUT.as_secs());
                     format!("its disk has not responded for more than {seconds} s ({what})")
                 });
             }
@@ -143,7 +143,10 @@ impl Outstanding {
 
     /// Awaits `work`, or returns `None` as soon as the drive is unresponsive. Tasks that `work`
     /// started on other threads continue.
-    pub(super) async fn unless_unresponsive<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn cancel_if_unresponsive<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         let mut reason = self.unresponsive.subscribe();
         let unresponsive = async move {
             // The sender lives as long as `self`.
@@ -183,11 +186,11 @@ mod tests {
 
     #[test]
     fn a_call_that_does_not_return_makes_the_drive_silent_until_it_does() {
-        let calls = Outstanding::default();
-        calls.pass(LIMIT * 10);
+        let calls = CallTracker::default();
+        calls.pass(CALL_TIMEOUT * 10);
         assert!(!calls.is_unresponsive(), "nothing is asked of it");
         let first = calls.begin("a write");
-        calls.pass(LIMIT);
+        calls.pass(CALL_TIMEOUT);
         assert!(!calls.is_unresponsive());
         let second = calls.begin("a read");
         calls.pass(SECOND);
@@ -195,7 +198,7 @@ mod tests {
         assert!(reason.contains("(a write)"), "{reason}");
         drop(first);
         assert!(!calls.is_unresponsive(), "the second is not overdue");
-        calls.pass(LIMIT);
+        calls.pass(CALL_TIMEOUT);
         let reason = calls.unresponsive_reason().expect("now it is");
         assert!(reason.contains("(a read)"), "{reason}");
         drop(second);
@@ -204,10 +207,10 @@ mod tests {
 
     #[test]
     fn short_calls_one_after_the_other_are_no_silence() {
-        let calls = Outstanding::default();
+        let calls = CallTracker::default();
         let mut last = calls.begin("a sync");
         for _ in 0..100 {
-            calls.pass(LIMIT / 2);
+            calls.pass(CALL_TIMEOUT / 2);
             last = calls.begin("a sync");
             assert!(!calls.is_unresponsive());
         }
@@ -216,21 +219,21 @@ mod tests {
 
     #[test]
     fn a_sync_may_take_longer_by_what_it_has_to_write() {
-        let calls = Outstanding::default();
+        let calls = CallTracker::default();
         let written = 60 * MIN_WRITE_RATE;
         calls.add_unsynced(written);
         let sync = calls.begin("a sync");
-        calls.pass(LIMIT + 60 * SECOND);
+        calls.pass(CALL_TIMEOUT + 60 * SECOND);
         assert!(!calls.is_unresponsive(), "it may still be writing");
         calls.pass(SECOND);
         assert!(calls.is_unresponsive());
         drop(sync);
-        calls.forget_unsynced(written);
+        calls.subtract_unsynced(written);
 
         // The timeout is bounded regardless of how much was written.
         calls.add_unsynced(u64::MAX / 2);
         let sync = calls.begin("a sync");
-        calls.pass(LIMIT + MAX_TIMEOUT_EXTENSION);
+        calls.pass(CALL_TIMEOUT + MAX_TIMEOUT_EXTENSION);
         assert!(!calls.is_unresponsive());
         calls.pass(SECOND);
         assert!(calls.is_unresponsive());
@@ -239,11 +242,11 @@ mod tests {
 
     #[tokio::test]
     async fn who_waits_for_a_silent_drive_is_let_go() {
-        let calls = Outstanding::default();
-        assert_eq!(calls.unless_unresponsive(async { 7 }).await, Some(7));
+        let calls = CallTracker::default();
+        assert_eq!(calls.cancel_if_unresponsive(async { 7 }).await, Some(7));
         let _call = calls.begin("a read");
-        let waiting = calls.unless_unresponsive(std::future::pending::<()>());
-        let ((), let_go) = tokio::join!(async { calls.pass(LIMIT + SECOND) }, waiting);
+        let waiting = calls.cancel_if_unresponsive(std::future::pending::<()>());
+        let ((), let_go) = tokio::join!(async { calls.pass(CALL_TIMEOUT + SECOND) }, waiting);
         assert_eq!(let_go, None);
     }
 }

@@ -53,7 +53,7 @@ fn load(
     // The read that follows reports a missing file or a bad sector.
     if let Ok(file) = core.tree.volume.open(&path) {
         if ranges[0].start == 0 && file.is_first_read(0) {
-            core.time_missing_head(&*file);
+            core.time_header_miss(&*file);
         }
         for range in &ranges {
             file.prefetch(range.clone());

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use holdfast_types::FragmentId;
 
 use super::health::{Health, is_disk_fault};
-use super::index::{self, Index, IndexWriter, Owner, Packed, Slot, WriteError};
+use super::index::{self, Index, IndexOwner, IndexWriter, Packed, Slot, WriteError};
 use super::scan::{self, Unusable};
 use super::usage::{self, Segment, TombstoneRange};
 use super::{FRAGMENTS, large};
@@ -26,7 +26,7 @@ use crate::format::segment::{Body, FileNote, Position, Tombstone};
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// The state that the log's thread starts with.
-pub(super) struct Recovered {
+pub(super) struct RecoveredState {
     pub(super) writer: IndexWriter,
     pub(super) segments: BTreeMap<u64, Segment>,
     /// Whether the index may be written while the drive is opened.
@@ -51,21 +51,21 @@ impl From<Failure> for CheckpointError {
 
 /// Loads or rebuilds the drive's index. Blocks on the disk.
 pub(super) fn recover(
-    owner: &Owner,
+    owner: &IndexOwner,
     health: &Health,
     is_writable: bool,
-) -> Result<Recovered, Unusable> {
-    let numbers = scan::numbers(&owner.tree)?;
+) -> Result<RecoveredState, Unusable> {
+    let segment_numbers = scan::segment_numbers(&owner.tree)?;
     let resumed = match health.is_index_damaged() {
         true => Ok(None),
-        false => resume(owner, health, &numbers, is_writable),
+        false => resume(owner, health, &segment_numbers, is_writable),
     };
     let replay = match resumed {
         Ok(Some(replay)) => replay,
-        Ok(None) => rebuild(owner, health, &numbers, is_writable)?,
+        Ok(None) => rebuild(owner, health, &segment_numbers, is_writable)?,
         Err(CheckpointError::Stale(reason)) => {
             tracing::warn!(drive = %owner.drive, reason, "rebuilding the drive's index");
-            rebuild(owner, health, &numbers, is_writable)?
+            rebuild(owner, health, &segment_numbers, is_writable)?
         }
         Err(CheckpointError::Unusable(unusable)) => return Err(unusable),
     };
@@ -73,7 +73,7 @@ pub(super) fn recover(
     owner.tree.counters.bad_records.set(replay.damaged);
     let mut segments = replay.segments;
     usage::drop_unneeded_tombstones(&mut segments, None);
-    Ok(Recovered {
+    Ok(RecoveredState {
         writer: replay.writer,
         segments,
         is_writable: replay.is_writable,
@@ -83,24 +83,25 @@ pub(super) fn recover(
 /// Loads the checkpoint and replays the log after it. Returns `None` if the drive has no
 /// checkpoint.
 fn resume<'r>(
-    owner: &'r Owner,
+    owner: &'r IndexOwner,
     health: &'r Health,
-    numbers: &'r [u64],
+    segment_numbers: &'r [u64],
     is_writable: bool,
 ) -> Result<Option<Replay<'r>>, CheckpointError> {
     let Some(loaded) = index::load(owner)? else {
         return Ok(None);
     };
-    let is_writable = is_writable && check_result(owner, health, loaded.tidy(&owner.tree));
+    let is_writable = is_writable && check_result(owner, health, loaded.clean_up(&owner.tree));
     let horizon = loaded.checkpoint.horizon;
     let mut replay = Replay {
         horizon: Some(horizon),
         segments: loaded.segments,
         files: loaded.checkpoint.files,
         changing: loaded.checkpoint.changing.into_iter().collect(),
-        ..Replay::new(owner, health, numbers, loaded.writer, is_writable)
+        ..Replay::new(owner, health, segment_numbers, loaded.writer, is_writable)
     };
-    let (covered, later) = numbers.split_at(numbers.partition_point(|it| *it < horizon.segment));
+    let (covered, later) =
+        segment_numbers.split_at(segment_numbers.partition_point(|it| *it < horizon.segment));
     if let Some(number) = covered.iter().find(|it| !replay.segments.contains_key(it)) {
         return Err(CheckpointError::Stale(format!(
             "segment {number:x} is not in it"
@@ -121,7 +122,7 @@ fn resume<'r>(
         }
         replay.apply(*number, contents)?;
     }
-    let is_missing = |number: &u64| numbers.binary_search(number).is_err();
+    let is_missing = |number: &u64| segment_numbers.binary_search(number).is_err();
     let mut missing = replay.segments.iter().filter(|(it, _)| is_missing(it));
     if let Some((number, _)) =
         missing.find(|(at, it)| it.live_records > 0 || **at >= horizon.segment)
@@ -141,9 +142,9 @@ fn resume<'r>(
 }
 
 fn rebuild<'r>(
-    owner: &'r Owner,
+    owner: &'r IndexOwner,
     health: &'r Health,
-    numbers: &'r [u64],
+    segment_numbers: &'r [u64],
     is_writable: bool,
 ) -> Result<Replay<'r>, Unusable> {
     let mut is_writable = is_writable;
@@ -152,19 +153,19 @@ fn rebuild<'r>(
         // The old checkpoint could not be removed. Continue only if that error has made the drive
         // read-only. If the drive changed while the old checkpoint exists, the next opening would
         // load a wrong index.
-        if !health.is_broken() {
+        if !health.has_write_failure() {
             return Err(Unusable::Failed(failure));
         }
         is_writable = false;
     }
     let writer = IndexWriter::new(owner.clone());
-    let mut replay = Replay::new(owner, health, numbers, writer, is_writable);
-    for (done, number) in numbers.iter().enumerate() {
+    let mut replay = Replay::new(owner, health, segment_numbers, writer, is_writable);
+    for (done, number) in segment_numbers.iter().enumerate() {
         let contents = replay.read(*number)?;
         replay.damaged += contents.damaged;
         replay.apply(*number, contents)?;
         replay.spill()?;
-        replay.report("segments", done + 1, numbers.len());
+        replay.report("segments", done + 1, segment_numbers.len());
     }
     let folders = owner.tree.list(FRAGMENTS)?;
     let mut strange = 0_u64;
@@ -193,17 +194,17 @@ fn rebuild<'r>(
 }
 
 /// Records any failure and returns whether `done` succeeded. An unwritable drive can still be read.
-fn check_result(owner: &Owner, health: &Health, done: Result<(), Failure>) -> bool {
+fn check_result(owner: &IndexOwner, health: &Health, done: Result<(), Failure>) -> bool {
     done.inspect_err(|failure| health.record(failure, &owner.tree.counters))
         .is_ok()
 }
 
 /// Applies records to the index and to the segments' counts, in the order in which they were written.
 struct Replay<'r> {
-    owner: &'r Owner,
+    owner: &'r IndexOwner,
     health: &'r Health,
     /// The segments on the disk, in order.
-    numbers: &'r [u64],
+    segment_numbers: &'r [u64],
     writer: IndexWriter,
     index: Arc<Index>,
     is_writable: bool,
@@ -214,21 +215,21 @@ struct Replay<'r> {
     /// Files whose creation or removal has no outcome in the log.
     changing: HashSet<FragmentId>,
     damaged: u64,
-    reported: Instant,
+    last_report: Instant,
 }
 
 impl<'r> Replay<'r> {
     fn new(
-        owner: &'r Owner,
+        owner: &'r IndexOwner,
         health: &'r Health,
-        numbers: &'r [u64],
+        segment_numbers: &'r [u64],
         writer: IndexWriter,
         is_writable: bool,
     ) -> Self {
         Self {
             owner,
             health,
-            numbers,
+            segment_numbers,
             index: Arc::clone(writer.index()),
             writer,
             is_writable,
@@ -237,12 +238,12 @@ impl<'r> Replay<'r> {
             files: 0,
             changing: HashSet::new(),
             damaged: 0,
-            reported: Instant::now(),
+            last_report: Instant::now(),
         }
     }
 
-    fn read(&self, number: u64) -> Result<scan::Contents, Unusable> {
-        let newest = self.numbers.last().copied();
+    fn read(&self, number: u64) -> Result<scan::SegmentContents, Unusable> {
+        let newest = self.segment_numbers.last().copied();
         scan::read(self.owner, self.health, number, newest)
     }
 
@@ -263,7 +264,7 @@ impl<'r> Replay<'r> {
         Ok(())
     }
 
-    fn apply(&mut self, number: u64, contents: scan::Contents) -> Result<(), Failure> {
+    fn apply(&mut self, number: u64, contents: scan::SegmentContents) -> Result<(), Failure> {
         // If the checkpoint's horizon is in this segment, keep the checkpoint's counts of its live
         // records, and update only its length and damage.
         let (len, is_damaged) = (contents.segment.len, contents.segment.is_damaged);
@@ -289,7 +290,10 @@ impl<'r> Replay<'r> {
             // interrupted.
             Some(Slot::Packed(older)) => {
                 self.remove_live(older.at.segment, older.len);
-                let still_exists = self.numbers.binary_search(&older.at.segment).is_ok();
+                let still_exists = self
+                    .segment_numbers
+                    .binary_search(&older.at.segment)
+                    .is_ok();
                 if still_exists || older.oldest != older.at.segment {
                     oldest = older.oldest;
                 }
@@ -397,8 +401,8 @@ impl<'r> Replay<'r> {
     }
 
     fn report(&mut self, reading: &str, done: usize, total: usize) {
-        if self.reported.elapsed() >= REPORT_EVERY {
-            self.reported = Instant::now();
+        if self.last_report.elapsed() >= REPORT_EVERY {
+            self.last_report = Instant::now();
             tracing::info!(drive = %self.owner.drive, reading, done, total, "building the drive's index");
         }
     }

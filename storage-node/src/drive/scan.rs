@@ -16,7 +16,7 @@ use holdfast_types::mutant::{self, Mutant};
 
 use super::SEGMENTS;
 use super::health::Health;
-use super::index::Owner;
+use super::index::IndexOwner;
 use super::usage::Segment;
 use crate::checksum::BlockChecksum;
 use crate::disk::{DiskFile, PAGE};
@@ -32,7 +32,7 @@ const WINDOW: usize = 512 << 10;
 const _: () = assert!(WINDOW > MAX_RECORD_HEAD + PAGE);
 
 /// The result of scanning one segment.
-pub(super) struct Contents {
+pub(super) struct SegmentContents {
     /// The segment's accounting, with no records counted as live yet.
     pub(super) segment: Segment,
     /// The records in order, excluding torn ones.
@@ -58,23 +58,23 @@ impl From<Failure> for Unusable {
 }
 
 /// Returns the numbers of all segments in the order in which they were written.
-pub(super) fn numbers(tree: &Tree) -> Result<Vec<u64>, Failure> {
+pub(super) fn segment_numbers(tree: &Tree) -> Result<Vec<u64>, Failure> {
     let names = tree.volume.list(SEGMENTS).during(Op::List, SEGMENTS)?;
-    let mut numbers: Vec<u64> = names
+    let mut segment_numbers: Vec<u64> = names
         .iter()
         .filter_map(|name| segment::parse_file_name(name))
         .collect();
-    numbers.sort_unstable();
-    Ok(numbers)
+    segment_numbers.sort_unstable();
+    Ok(segment_numbers)
 }
 
 /// Scans one segment, and makes its records durable.
 pub(super) fn read(
-    owner: &Owner,
+    owner: &IndexOwner,
     health: &Health,
     number: u64,
     newest: Option<u64>,
-) -> Result<Contents, Unusable> {
+) -> Result<SegmentContents, Unusable> {
     let (tree, drive) = (&*owner.tree, owner.drive);
     let name = segment::file_name(number);
     let path = format!("{SEGMENTS}/{name}");
@@ -83,14 +83,14 @@ pub(super) fn read(
         // If the previous process exited after a failed sync, the page cache may hold data that is
         // not on disk. So read its active segment from the disk.
         record_result(tree, health, tree.sync_file(&*file, &path));
-        file.forget_cache();
+        file.evict_cache();
     }
     let (version, generation) = match check_head(&*file, &path, number, drive) {
         Ok(head) => head.map(|head| (head.version, head.generation)).unzip(),
         Err(HeadError::Newer(version)) => return Err(Unusable::Newer { name, version }),
         Err(HeadError::Foreign) => {
             tracing::error!(%drive, segment = name, "ignoring a segment that belongs to another drive");
-            return Ok(Contents {
+            return Ok(SegmentContents {
                 segment: Segment::foreign(file.len_bytes().unwrap_or(0)),
                 records: Vec::new(),
                 damaged: 1,
@@ -136,7 +136,11 @@ fn check_head(
     }
 }
 
-fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Contents, Failure> {
+fn scan_one(
+    tree: &Tree,
+    health: &Health,
+    mut scanner: Scanner,
+) -> Result<SegmentContents, Failure> {
     let mut records = Vec::new();
     while let Some(record) = scanner.next()? {
         records.push(record);
@@ -189,7 +193,7 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
         }
         !is_torn
     });
-    Ok(Contents {
+    Ok(SegmentContents {
         segment: Segment {
             is_damaged: damaged > 0 || has_read_errors,
             ..Segment::new(scanner.end, version, scanner.generation)

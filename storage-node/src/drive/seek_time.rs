@@ -59,7 +59,7 @@ impl Core {
     }
 
     /// Times a read of an uncached file header, if a sample is due. May block on the disk.
-    pub(super) fn time_missing_head(&self, file: &dyn DiskFile) {
+    pub(super) fn time_header_miss(&self, file: &dyn DiskFile) {
         if self.is_hard_disk() || !self.seek_time.should_time_miss() {
             return;
         }

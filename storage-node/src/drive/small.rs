@@ -86,10 +86,13 @@ async fn submit<T>(
     job: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Job,
 ) -> Result<T, StoreError> {
     let (done, result) = oneshot::channel();
-    let sent = core.health.unless_unresponsive(log.send(job(done))).await?;
-    sent.map_err(|_| core.health.stopped())?;
-    let result = core.health.unless_unresponsive(result).await?;
-    result.unwrap_or_else(|_| Err(core.health.stopped()))
+    let sent = core
+        .health
+        .cancel_if_unresponsive(log.send(job(done)))
+        .await?;
+    sent.map_err(|_| core.health.thread_exited_error())?;
+    let result = core.health.cancel_if_unresponsive(result).await?;
+    result.unwrap_or_else(|_| Err(core.health.thread_exited_error()))
 }
 
 pub(super) async fn delete(
@@ -122,7 +125,7 @@ pub(super) async fn begin_file_change(
 const SHORT_RECORD_BYTES: usize = 2 * PAGE;
 
 /// An opened segment and the record in it.
-struct Opened {
+struct OpenRecord {
     file: Arc<dyn DiskFile>,
     path: String,
     packed: Packed,
@@ -130,11 +133,11 @@ struct Opened {
 
 /// Opens the segment that holds `id`. Retries with the new location if compaction moved the record
 /// and removed the segment after the lookup.
-fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, StoreError> {
+fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<OpenRecord, StoreError> {
     for _ in 0..MAX_LOOKUPS {
         let path = format!("{SEGMENTS}/{}", segment::file_name(packed.at.segment));
         match core.tree.volume.open(&path) {
-            Ok(file) => return Ok(Opened { file, path, packed }),
+            Ok(file) => return Ok(OpenRecord { file, path, packed }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 packed = core.packed(id)?.ok_or_else(|| core.not_found(id))?;
             }
@@ -156,7 +159,7 @@ fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, Stor
 fn read_head(
     core: &Core,
     id: &FragmentId,
-    opened: &Opened,
+    opened: &OpenRecord,
     head_len: usize,
 ) -> Result<Record, StoreError> {
     let len = head_len.min(opened.packed.len as usize);
@@ -171,7 +174,7 @@ fn read_head(
 }
 
 /// Prefetches a record's header and its blocks before `end` together, so that they take one seek.
-fn prefetch(opened: &Opened, header: &FragmentHeader, end: u64) {
+fn prefetch(opened: &OpenRecord, header: &FragmentHeader, end: u64) {
     let start = opened.packed.at.offset;
     let unwanted = (header.len()).saturating_sub(end * u64::from(header.layout.block_len()));
     let end = start + u64::from(opened.packed.len).saturating_sub(unwanted);

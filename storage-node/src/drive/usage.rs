@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::format::segment::{TOMBSTONE_RECORD_LEN, Version};
 
 /// How many tombstones of a segment are kept in memory.
-const SAMPLE: u64 = 8;
+const MAX_SAMPLED_TOMBSTONES: u64 = 8;
 
 /// The log thread's accounting for one segment.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,9 +56,9 @@ pub(crate) struct TombstoneSample {
 
 impl TombstoneSample {
     pub(crate) fn add(&mut self, tombstone_range: TombstoneRange) {
-        let stride = (self.count / SAMPLE + 1).next_power_of_two();
+        let stride = (self.count / MAX_SAMPLED_TOMBSTONES + 1).next_power_of_two();
         if self.count.is_multiple_of(stride) {
-            if self.sample.len() as u64 == SAMPLE {
+            if self.sample.len() as u64 == MAX_SAMPLED_TOMBSTONES {
                 self.sample = self.sample.iter().copied().step_by(2).collect();
             }
             self.sample.push(tombstone_range);
@@ -110,17 +110,17 @@ impl Segment {
     }
 
     /// Estimates how many bytes a compaction would have to copy.
-    pub(super) fn kept_bytes(&self) -> u64 {
+    pub(super) fn needed_bytes(&self) -> u64 {
         self.live_bytes + self.tombstones.estimated_bytes()
     }
 
     pub(super) fn is_mostly_dead(&self) -> bool {
-        self.kept_bytes() * 2 < self.len
+        self.needed_bytes() * 2 < self.len
     }
 
     /// Whether it is certain that none of its records is needed.
     pub(super) fn is_dead(&self) -> bool {
-        self.kept_bytes() == 0 && self.tombstones.count == self.tombstones.sample.len() as u64
+        self.needed_bytes() == 0 && self.tombstones.count == self.tombstones.sample.len() as u64
     }
 }
 
@@ -155,14 +155,17 @@ mod tests {
         for number in 0..1024 {
             let (oldest, newest) = (1 + number / 512, 1 + number / 512);
             segment.tombstones.add(TombstoneRange { oldest, newest });
-            assert!(segment.tombstones.sample.len() as u64 <= SAMPLE);
+            assert!(segment.tombstones.sample.len() as u64 <= MAX_SAMPLED_TOMBSTONES);
         }
         let mut segments = BTreeMap::from([(2, Segment::new(0, None, None)), (3, segment)]);
         drop_unneeded_tombstones(&mut segments, None);
-        assert_eq!(segments[&3].kept_bytes(), 512 * TOMBSTONE_RECORD_LEN as u64);
+        assert_eq!(
+            segments[&3].needed_bytes(),
+            512 * TOMBSTONE_RECORD_LEN as u64
+        );
         segments.remove(&2);
         drop_unneeded_tombstones(&mut segments, Some(2));
-        assert_eq!(segments[&3].kept_bytes(), 0);
+        assert_eq!(segments[&3].needed_bytes(), 0);
         assert!(!segments[&3].is_dead());
     }
 }

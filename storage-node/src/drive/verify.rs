@@ -16,7 +16,7 @@ use crate::disk::{Cache, DiskFile};
 use crate::failure::Failure;
 use crate::format::segment;
 use crate::scrub::ScrubProgress;
-use crate::scrub::cursor::{self, Cursor, Stored};
+use crate::scrub::cursor::{self, Cursor, CursorFiles};
 
 /// Bytes read at once. Any disk needs well under 0.1 s for them.
 const PIECE_BYTES: u64 = 1 << 20;
@@ -133,7 +133,7 @@ impl LocalDrive {
     /// Evicts a fragment from the page cache. Consecutive small fragments share a segment, so a
     /// segment is evicted only if it differs from `segment`, the one evicted last. Returns the new
     /// value for `segment`.
-    pub(crate) async fn forget_cache(
+    pub(crate) async fn evict_cache(
         &self,
         id: &FragmentId,
         segment: Option<u64>,
@@ -144,7 +144,7 @@ impl LocalDrive {
             match core.slot(&id)? {
                 None => Ok(segment),
                 Some(Slot::File) => {
-                    large::forget_cache(&core, &id);
+                    large::evict_cache(&core, &id);
                     Ok(segment)
                 }
                 Some(Slot::Packed(packed)) => {
@@ -153,7 +153,7 @@ impl LocalDrive {
                     if segment != Some(number)
                         && let Ok(file) = core.tree.volume.open(&path)
                     {
-                        DiskFile::forget_cache(&*file);
+                        DiskFile::evict_cache(&*file);
                     }
                     Ok(Some(number))
                 }
@@ -163,7 +163,7 @@ impl LocalDrive {
     }
 
     /// Loads the scrub's saved position. The result has no cursor if no readable one exists.
-    pub(crate) async fn load_cursor(&self) -> Result<Stored, StoreError> {
+    pub(crate) async fn load_cursor(&self) -> Result<CursorFiles, StoreError> {
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
         on_thread(&self.health, &self.lanes.reads, move || {
             cursor::load(&core.tree, core.id).map_err(|failure| core.fail(failure))
@@ -175,8 +175,8 @@ impl LocalDrive {
     pub(crate) async fn save_cursor(
         &self,
         cursor: Cursor,
-        mut stored: Stored,
-    ) -> Result<Stored, StoreError> {
+        mut stored: CursorFiles,
+    ) -> Result<CursorFiles, StoreError> {
         let core = Arc::clone(&self.open_for(Health::check_deletable)?.core);
         on_thread(&self.health, &self.lanes.writes, move || {
             let _gate = core.enter()?;

@@ -13,24 +13,24 @@ use holdfast_types::Buffer;
 use parking_lot::Mutex;
 
 use super::handles::{Handle, Handles, Held};
-use super::outstanding::Outstanding;
-use crate::disk::{Cache, Disk, DiskFile, NamePages, Stamp, Volume, VolumeSpace};
+use super::outstanding::CallTracker;
+use crate::disk::{Cache, Disk, DiskFile, FileStamp, NamePages, Volume, VolumeSpace};
 
 /// A disk whose calls and open files are tracked.
 pub(super) struct WatchedDisk {
     pub(super) disk: Arc<dyn Disk>,
-    pub(super) calls: Arc<Outstanding>,
+    pub(super) calls: Arc<CallTracker>,
     pub(super) handles: Arc<Handles>,
 }
 
 struct WatchedVolume {
     volume: Held<dyn Volume>,
-    calls: Arc<Outstanding>,
+    calls: Arc<CallTracker>,
 }
 
 struct WatchedFile {
     file: Held<dyn DiskFile>,
-    calls: Arc<Outstanding>,
+    calls: Arc<CallTracker>,
     unsynced_bytes: AtomicU64,
 }
 
@@ -126,7 +126,7 @@ impl Volume for WatchedVolume {
         self.volume.get()?.space()
     }
 
-    fn stamp(&self, path: &str) -> io::Result<Stamp> {
+    fn stamp(&self, path: &str) -> io::Result<FileStamp> {
         let _call = self.calls.begin("checking its identity file");
         self.volume.get()?.stamp(path)
     }
@@ -214,7 +214,7 @@ impl DiskFile for WatchedFile {
             .unsynced_bytes
             .try_update(Ordering::Relaxed, Ordering::Relaxed, left)
             .unwrap_or(0);
-        self.calls.forget_unsynced(before.min(synced_bytes));
+        self.calls.subtract_unsynced(before.min(synced_bytes));
         synced
     }
 
@@ -228,10 +228,10 @@ impl DiskFile for WatchedFile {
         self.file.get()?.len_bytes()
     }
 
-    fn forget_cache(&self) {
+    fn evict_cache(&self) {
         let _call = self.calls.begin("dropping cached pages");
         if let Ok(file) = self.file.get() {
-            file.forget_cache();
+            file.evict_cache();
         }
     }
 }
@@ -239,7 +239,7 @@ impl DiskFile for WatchedFile {
 impl Drop for WatchedFile {
     fn drop(&mut self) {
         let unsynced = self.unsynced_bytes.load(Ordering::Relaxed);
-        self.calls.forget_unsynced(unsynced);
+        self.calls.subtract_unsynced(unsynced);
         // Some file systems talk to a server when a file is closed.
         let _call = self.calls.begin("closing a file");
         self.file.close();

@@ -21,12 +21,12 @@ pub(super) fn with_timeout<T: Send + 'static>(
     location: &str,
     access: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    timeouts::within_limit(location, access)?
+    timeouts::run_with_timeout(location, access)?
 }
 
 /// An open file that is read with a timeout. It may be appended to concurrently, but existing bytes
 /// do not change.
-pub(super) struct LimitedRead {
+pub(super) struct TimeoutReader {
     file: Arc<OpenFile>,
     location: String,
     window: Mutex<Window>,
@@ -47,7 +47,7 @@ impl Window {
     }
 }
 
-impl LimitedRead {
+impl TimeoutReader {
     pub(super) fn new(file: OpenFile, location: String) -> Self {
         Self {
             file: Arc::new(file),
@@ -67,7 +67,7 @@ impl LimitedRead {
     }
 }
 
-impl FileReader for LimitedRead {
+impl FileReader for TimeoutReader {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut window = self.window.lock();
         if let Some(bytes) = window.get(offset, buffer.len()) {

@@ -40,7 +40,7 @@ impl FileSystems {
     /// Looks up the readable drives whose file system is unknown, such as those added since
     /// startup. Forgets unreadable drives, because they may return on another file system.
     #[boxed]
-    pub async fn learn(&self, drives: &[Drive]) {
+    pub async fn sync_with_drives(&self, drives: &[Drive]) {
         let new: Vec<(DriveId, PathBuf)> = {
             let mut known = self.known();
             for drive in drives.iter().filter(|drive| !drive.state.readable()) {
@@ -198,7 +198,7 @@ mod tests {
             at(1, "a", DriveState::Online),
             at(2, "b", DriveState::Missing),
         ];
-        file_systems.learn(&before).await;
+        file_systems.sync_with_drives(&before).await;
         assert_eq!(file_systems.space(&before), once);
         assert!(!file_systems.are_shared());
 
@@ -207,18 +207,18 @@ mod tests {
             at(1, "a", DriveState::Online),
             at(2, "b", DriveState::ReadOnly),
         ];
-        file_systems.learn(&back).await;
+        file_systems.sync_with_drives(&back).await;
         assert_eq!(file_systems.space(&back), once);
         assert!(file_systems.are_shared());
 
         // The drive goes offline again and returns on a separate file system, here /proc.
-        file_systems.learn(&before).await;
+        file_systems.sync_with_drives(&before).await;
         let elsewhere = Drive {
             path: "/proc".to_owned(),
             ..drive(2, DriveState::Online)
         };
         let apart = [at(1, "a", DriveState::Online), elsewhere];
-        file_systems.learn(&apart).await;
+        file_systems.sync_with_drives(&apart).await;
         assert!(!file_systems.are_shared());
         assert_eq!(file_systems.space(&apart).capacity_bytes, 200);
     }

@@ -55,15 +55,15 @@ pub enum FindError {
          the original's drives. If {original} no longer exists, unmount it",
         original = original.display()
     )]
-    SilentOriginal {
+    UnresponsiveOriginal {
         /// The data folder that it may be a copy of.
         original: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
     /// A copy would use drives of the original.
-    #[error("{}", two_stores(data, original, shared))]
-    TwoStores {
+    #[error("{}", shared_drives_message(data, original, shared))]
+    SharedDrives {
         /// The copy.
         data: PathBuf,
         /// The data folder that it is a copy of.
@@ -73,7 +73,7 @@ pub enum FindError {
     },
     /// A copy has its own drives but also links to the original's. If one of its own drives went
     /// offline, the original's would be used in its place.
-    #[error("{}", links_to(data, original, links))]
+    #[error("{}", links_message(data, original, links))]
     LinksToOriginal {
         /// The copy.
         data: PathBuf,
@@ -89,7 +89,7 @@ pub enum FindError {
         one.display(),
         other.display()
     )]
-    Twins {
+    DuplicateIdentity {
         /// The drive.
         drive: DriveId,
         /// The first folder.
@@ -103,7 +103,7 @@ pub enum FindError {
         one.display(),
         other.display()
     )]
-    OneFolder {
+    SameFolder {
         /// The first path.
         one: PathBuf,
         /// The second path.
@@ -126,10 +126,10 @@ pub fn find(
     let drives = data.join(DRIVES);
     let mut folders = DriveFolders::look(data, cluster, known)?;
     folders.warn_of_unknown(known);
-    let taken: HashSet<PathBuf> = folders.paths().cloned().collect();
+    let paths_in_use: HashSet<PathBuf> = folders.paths().cloned().collect();
     let originals = match last_served {
         LastServed::CopyOf(original) => {
-            folders_of(original, data, known).map_err(|source| FindError::SilentOriginal {
+            folders_of(original, data, known).map_err(|source| FindError::UnresponsiveOriginal {
                 original: original.clone(),
                 source,
             })?
@@ -159,7 +159,7 @@ pub fn find(
             // The drive is offline now, and both stores would use it when it returns.
             shared.push(last);
             continue;
-        } else if taken.contains(&last) {
+        } else if paths_in_use.contains(&last) {
             drives.join(drive.id.to_string())
         } else {
             last
@@ -169,7 +169,7 @@ pub fn find(
     if let LastServed::CopyOf(original) = last_served {
         let (data, original) = (data.to_owned(), original.clone());
         if !shared.is_empty() {
-            return Err(FindError::TwoStores {
+            return Err(FindError::SharedDrives {
                 data,
                 original,
                 shared,
@@ -192,7 +192,7 @@ pub fn find(
     Ok(found)
 }
 
-fn two_stores(data: &Path, original: &Path, shared: &[PathBuf]) -> String {
+fn shared_drives_message(data: &Path, original: &Path, shared: &[PathBuf]) -> String {
     let (root, original) = (data.display(), original.display());
     format!(
         "{root} is a copy of {original}, which still exists, and these drives were not copied \
@@ -205,7 +205,7 @@ fn two_stores(data: &Path, original: &Path, shared: &[PathBuf]) -> String {
     )
 }
 
-fn links_to(data: &Path, original: &Path, links: &[PathBuf]) -> String {
+fn links_message(data: &Path, original: &Path, links: &[PathBuf]) -> String {
     format!(
         "{} is a copy of {} with its own drives, but these paths still lead to the original's \
          drives: {}. Remove each link or unmount the folder; this does not change the drive \
@@ -314,7 +314,13 @@ fn choose(id: DriveId, mut folders: Vec<DriveFolder>, last: &Path) -> Result<Pat
     let at = match folders.iter().position(is_last) {
         Some(at) => at,
         None if folders.len() == 1 => 0,
-        None => return Err(twins(id, &folders[0].paths[0], &folders[1].paths[0])),
+        None => {
+            return Err(duplicate_identity(
+                id,
+                &folders[0].paths[0],
+                &folders[1].paths[0],
+            ));
+        }
     };
     let path = folders.swap_remove(at).path(last);
     for copy in folders {
@@ -327,8 +333,8 @@ fn choose(id: DriveId, mut folders: Vec<DriveFolder>, last: &Path) -> Result<Pat
     Ok(path)
 }
 
-fn twins(drive: DriveId, one: &Path, other: &Path) -> FindError {
-    FindError::Twins {
+fn duplicate_identity(drive: DriveId, one: &Path, other: &Path) -> FindError {
+    FindError::DuplicateIdentity {
         drive,
         one: one.to_owned(),
         other: other.to_owned(),
@@ -338,20 +344,20 @@ fn twins(drive: DriveId, one: &Path, other: &Path) -> FindError {
 /// Rejects the drives of a first start if two have the same identity.
 ///
 /// # Errors
-/// `OneFolder`, `Twins`.
-pub fn refuse_twins(drives: &[FoundDrive]) -> Result<(), FindError> {
+/// `SameFolder`, `DuplicateIdentity`.
+pub fn reject_duplicates(drives: &[FoundDrive]) -> Result<(), FindError> {
     let mut seen: HashMap<DriveId, &Path> = HashMap::new();
     for drive in drives {
-        let Some(twin) = seen.insert(drive.id, &drive.path) else {
+        let Some(duplicate) = seen.insert(drive.id, &drive.path) else {
             continue;
         };
-        if folder_id(twin).is_some_and(|folder| folder_id(&drive.path) == Some(folder)) {
-            return Err(FindError::OneFolder {
-                one: twin.to_owned(),
+        if folder_id(duplicate).is_some_and(|folder| folder_id(&drive.path) == Some(folder)) {
+            return Err(FindError::SameFolder {
+                one: duplicate.to_owned(),
                 other: drive.path.clone(),
             });
         }
-        return Err(twins(drive.id, twin, &drive.path));
+        return Err(duplicate_identity(drive.id, duplicate, &drive.path));
     }
     Ok(())
 }

@@ -173,7 +173,7 @@ impl NewDrive {
         if self.known.contains(&drive) {
             return Err(NewDriveError::Known { folder, drive });
         }
-        if !self.may_adopt && !holds_nothing(path) {
+        if !self.may_adopt && !has_no_fragments(path) {
             return Err(NewDriveError::Unknown { folder, drive });
         }
         Ok(())
@@ -181,7 +181,7 @@ impl NewDrive {
 }
 
 /// Whether a formatted folder has no fragment, packed or not.
-fn holds_nothing(path: &Path) -> bool {
+fn has_no_fragments(path: &Path) -> bool {
     ["fragments", "segments"].iter().all(|folder| {
         std::fs::read_dir(path.join(folder)).is_ok_and(|mut entries| entries.next().is_none())
     })

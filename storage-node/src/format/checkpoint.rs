@@ -107,7 +107,7 @@ pub(crate) fn encode(checkpoint: &Checkpoint, segments: &BTreeMap<u64, Segment>)
 /// Decodes a checkpoint. Returns `None` if it is damaged or has another version.
 pub(crate) fn decode(bytes: &[u8]) -> Option<(Checkpoint, BTreeMap<u64, Segment>)> {
     let (body, sum) = bytes.split_last_chunk::<8>()?;
-    let mut words = Words(body.strip_prefix(MAGIC)?);
+    let mut words = WordReader(body.strip_prefix(MAGIC)?);
     if u64::from_le_bytes(*sum) != checksum::of(body) || words.next()? != VERSION {
         return None;
     }
@@ -132,9 +132,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<(Checkpoint, BTreeMap<u64, Segment>
     words.0.is_empty().then_some((checkpoint, segments))
 }
 
-struct Words<'b>(&'b [u8]);
+struct WordReader<'b>(&'b [u8]);
 
-impl<'b> Words<'b> {
+impl<'b> WordReader<'b> {
     fn take(&mut self, len: usize) -> Option<&'b [u8]> {
         self.0.split_off(..len)
     }

@@ -165,14 +165,14 @@ impl RunId {
         put(page, CHECKSUM_AT, &checksum.to_le_bytes());
     }
 
-    pub(crate) fn is_page(&self, number: u64, page: &[u8]) -> bool {
+    pub(crate) fn verify_page(&self, number: u64, page: &[u8]) -> bool {
         u64_at(page, CHECKSUM_AT) == self.page_checksum(number, page)
     }
 }
 
 /// The counts and lengths in a run's trailer. All offsets in the file follow from them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct RunShape {
     pub(crate) id: RunId,
     pub(crate) entries: u64,
     pub(crate) removals: u64,
@@ -181,7 +181,7 @@ pub(crate) struct Shape {
     pub(crate) filter_len: usize,
 }
 
-impl Shape {
+impl RunShape {
     /// An empty run whose filter has space for `capacity` keys.
     pub(crate) fn new(id: RunId, width: usize, capacity: u64) -> Self {
         Self {
@@ -272,7 +272,7 @@ impl Shape {
     }
 
     /// Decodes a trailer, or returns `None` if its values do not fit a file of `file_len` bytes.
-    /// The checksum is verified later, by [`Shape::is_tail`].
+    /// The checksum is verified later, by [`RunShape::verify_tail`].
     pub(crate) fn decode(id: RunId, trailer: &[u8; TRAILER_LEN], file_len: u64) -> Option<Self> {
         let field = |at| Some(u64_at(trailer, at)).filter(|value| *value <= file_len);
         let shape = Self {
@@ -290,7 +290,7 @@ impl Shape {
 
     /// Whether `tail` (the fences, filter and trailer) matches its checksum, and its trailer has
     /// the current version and the values of `self`.
-    pub(crate) fn is_tail(&self, tail: &[u8]) -> bool {
+    pub(crate) fn verify_tail(&self, tail: &[u8]) -> bool {
         let (fences, rest) = tail.split_at(self.fences_len());
         let (filter, trailer) = rest.split_at(self.filter_len);
         self.encode_trailer(fences, filter) == trailer
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn version_1_is_frozen() {
         let (index, first, last) = (7, 1, 2);
-        let mut shape = Shape::new(RunId { index, first, last }, 27, 20);
+        let mut shape = RunShape::new(RunId { index, first, last }, 27, 20);
         shape.entries = 1;
         let at = Position {
             segment: 3,

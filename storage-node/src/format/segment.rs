@@ -19,7 +19,7 @@
 //!                                             the payload: the blocks; zeros to the next 8 bytes
 //! ```
 //! A record's *head* is everything before its payload. Version 2 adds *long* records, whose payload
-//! exceeds [`SHORT_UP_TO`] and begins on a page boundary. A version 2 segment may also end with a
+//! exceeds [`MAX_SHORT_PAYLOAD`] and begins on a page boundary. A version 2 segment may also end with a
 //! summary (`summary.rs`).
 //!
 //! No segment has the number 0, so a tombstone whose horizon is in segment 0 deletes nothing. A
@@ -41,14 +41,14 @@ use crate::disk::PAGE;
 /// Bytes of the header page: records begin after it.
 pub(crate) const HEAD_LEN: usize = PAGE;
 /// The longest payload in version 1.
-pub(crate) const SHORT_UP_TO: u64 = 128 << 10;
+pub(crate) const MAX_SHORT_PAYLOAD: u64 = 128 << 10;
 /// The longest payload in version 2: three blocks of the default length, which an upload has in memory anyway.
-pub(crate) const LONG_UP_TO: u64 = 384 << 10;
+pub(crate) const MAX_LONG_PAYLOAD: u64 = 384 << 10;
 /// Records begin at multiples of this.
 pub(crate) const ALIGN: usize = 8;
 /// The maximum length of a record head, reached by the longest payload in 4096-byte blocks plus one
 /// partial block.
-pub(crate) const MAX_RECORD_HEAD: usize = TABLE_AT + (LONG_UP_TO as usize / PAGE + 1) * 8 + 8;
+pub(crate) const MAX_RECORD_HEAD: usize = TABLE_AT + (MAX_LONG_PAYLOAD as usize / PAGE + 1) * 8 + 8;
 /// The first bytes of every record.
 pub(crate) const MAGIC: &[u8; 4] = b"HFRC";
 const SEGMENT_MAGIC: &[u8; 8] = b"HFSEGMNT";
@@ -161,7 +161,7 @@ impl Record {
 
 /// Whether a record with such a payload needs version 2.
 pub(crate) const fn is_long(payload_len: u64) -> bool {
-    payload_len > SHORT_UP_TO
+    payload_len > MAX_SHORT_PAYLOAD
 }
 
 /// Returns the offset of a payload that follows a head ending at `head_end`.
@@ -344,7 +344,7 @@ pub(super) fn decode_record_head(bytes: &[u8]) -> Option<Record> {
     let body = match kind {
         PUT => {
             let fits = header.len() == payload_len as u64 && header.blocks() == blocks as u64;
-            if !fits || payload_len as u64 > LONG_UP_TO {
+            if !fits || payload_len as u64 > MAX_LONG_PAYLOAD {
                 return None;
             }
             let table = (0..blocks)

@@ -12,7 +12,7 @@ use holdfast_types::{DriveId, FragmentId};
 
 use crate::checksum;
 use crate::failure::{Context, Failure, Op};
-use crate::staged::{PublishError, Staged, Tree};
+use crate::staged::{PublishError, StagedFile, Tree};
 
 /// The folder of the cursor files.
 const FOLDER: &str = "scrub";
@@ -60,7 +60,7 @@ pub(crate) struct Cursor {
 
 /// The cursor files on a drive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Stored {
+pub(crate) struct CursorFiles {
     /// The newest valid cursor.
     pub(crate) cursor: Option<Cursor>,
     /// The highest file number in the folder.
@@ -74,8 +74,8 @@ fn name(number: u64) -> String {
 }
 
 /// Reads the newest valid cursor.
-pub(crate) fn load(tree: &Tree, drive: DriveId) -> Result<Stored, Failure> {
-    let mut stored = Stored::default();
+pub(crate) fn load(tree: &Tree, drive: DriveId) -> Result<CursorFiles, Failure> {
+    let mut stored = CursorFiles::default();
     let names = match tree.volume.list(FOLDER) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(stored),
         other => other.during(Op::List, FOLDER)?,
@@ -113,11 +113,11 @@ pub(crate) fn save(
     tree: &Arc<Tree>,
     drive: DriveId,
     cursor: Cursor,
-    stored: &mut Stored,
+    stored: &mut CursorFiles,
 ) -> Result<(), Failure> {
     tree.ensure_folder(FOLDER)?;
     let number = stored.highest + 1;
-    let staged = Staged::create(tree, FOLDER)?;
+    let staged = StagedFile::create(tree, FOLDER)?;
     staged.write(encode(&cursor, drive).as_bytes(), 0)?;
     match staged.publish(FOLDER, &name(number)) {
         Ok(_) => {}

@@ -35,11 +35,11 @@ impl LocalStore {
             });
         }
         let mut waited = Duration::ZERO;
-        let mut is_open = BTreeSet::new();
+        let mut opened_drives = BTreeSet::new();
         while !opening.is_empty() && waited < SCAN_TIMEOUT {
             match tokio::time::timeout(POLL_INTERVAL, opening.join_next()).await {
                 Ok(Some(Ok(drive))) => {
-                    is_open.insert(drive);
+                    opened_drives.insert(drive);
                 }
                 // A panic was already logged.
                 Ok(_) => {}
@@ -48,7 +48,9 @@ impl LocalStore {
                     self.pass(time);
                 }
             }
-            let late = drives.iter().filter(|drive| !is_open.contains(&drive.id()));
+            let late = drives
+                .iter()
+                .filter(|drive| !opened_drives.contains(&drive.id()));
             let (unresponsive, busy): (Vec<_>, Vec<_>) = late.partition(|drive| {
                 drive.is_unresponsive() || timeouts::is_unresponsive(&drive.location())
             });

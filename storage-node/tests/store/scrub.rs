@@ -237,9 +237,9 @@ fn a_drive_that_is_pulled_out_is_waited_for_and_the_scrub_goes_on_where_it_was()
         let medium = lab.disk.remove().unwrap();
         store.refresh().await;
         for _ in 0..3 {
-            assert_eq!(scrub.step(&notes).await, Ok(ScrubStep::Away));
+            assert_eq!(scrub.step(&notes).await, Ok(ScrubStep::DriveOffline));
         }
-        assert!(scrub.is_away() && scrub.pause() > Duration::ZERO);
+        assert!(scrub.is_drive_offline() && scrub.pause() > Duration::ZERO);
         assert_eq!(scrub.progress().verified, 5);
         lab.disk.insert(medium);
         store.refresh().await;

@@ -58,7 +58,10 @@ impl Worker for LogTrimmer {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let trimmed = self.metadata.trim_changes(self.bounds, STEP).await?;
+        let trimmed = self
+            .metadata
+            .trim_changes(self.bounds, ROWS_PER_STEP)
+            .await?;
         self.trimmed_rows += trimmed.passed;
         self.dropped_rows += trimmed.forced;
         for late in &trimmed.late {
@@ -76,7 +79,7 @@ impl Worker for LogTrimmer {
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         Some(Queue::Changes)
     }
 
@@ -96,7 +99,7 @@ impl Worker for LogTrimmer {
 }
 
 /// Rows per step. They occupy the metadata's writer for a few milliseconds.
-const STEP: usize = 500;
+const ROWS_PER_STEP: usize = 500;
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
 

@@ -173,10 +173,10 @@ impl Worker for Lifecycle {
         }
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         // When the lifecycle day is shortened for tests, the runner's shared poll of all queues is
         // too slow, so this worker keeps polling by itself.
-        let is_usual = pause(self.metadata.lifecycle_day()) == LONGEST_PAUSE;
+        let is_usual = pause(self.metadata.lifecycle_day()) == MAX_PAUSE;
         let is_done = self.report.borrow().backlog == LifecycleBacklog::default();
         (is_usual && is_done).then_some(Queue::Lifecycle)
     }
@@ -240,7 +240,7 @@ fn split_by_unique_key(versions: Vec<DueLifecycle>) -> Vec<Vec<DueLifecycle>> {
 
 /// Returns the pause between rounds. An idle round costs three queries on mostly empty indexes.
 fn pause(day: LifecycleDay) -> Duration {
-    Duration::from_millis(day.as_ms() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+    Duration::from_millis(day.as_ms() / 10).clamp(MIN_PAUSE, MAX_PAUSE)
 }
 
 /// Checks per step. They take a few hundred statements and a fraction of a second.
@@ -252,9 +252,9 @@ const WALK_PAGE: usize = 256;
 /// Steps between counts of the backlog. Counting a long backlog costs as much as a few steps.
 const STEPS_BETWEEN_COUNTS: u64 = 64;
 /// The pause with a normal day length. Rules act at midnight, so a few seconds' delay is harmless.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// The pause when a lifecycle day is shortened to seconds.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
+const MIN_PAUSE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests;

@@ -120,16 +120,16 @@ impl Worker for MetadataMaintenance {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let done = match self.kind {
-            Kind::ExpireUploads => self.metadata.expire_uploads(STEP).await?,
-            Kind::ExpireOutcomes => self.metadata.expire_outcomes(STEP).await?,
-            Kind::FoldUsage => self.metadata.fold_usage(STEP).await?,
+            Kind::ExpireUploads => self.metadata.expire_uploads(ROWS_PER_STEP).await?,
+            Kind::ExpireOutcomes => self.metadata.expire_outcomes(ROWS_PER_STEP).await?,
+            Kind::FoldUsage => self.metadata.fold_usage(ROWS_PER_STEP).await?,
             Kind::IndexPlacements => return self.update_index().await,
-            Kind::ReviewFallbacks => self.metadata.review_fallbacks(STEP).await?,
+            Kind::ReviewFallbacks => self.metadata.review_fallbacks(ROWS_PER_STEP).await?,
         };
         self.done += done;
         let mut examined_keys = 0;
         if self.kind == Kind::ExpireOutcomes {
-            let reclaimed = self.metadata.reclaim_heads(STEP).await?;
+            let reclaimed = self.metadata.reclaim_heads(ROWS_PER_STEP).await?;
             self.reclaimed_keys += reclaimed.heads;
             examined_keys = reclaimed.examined;
         }
@@ -140,7 +140,7 @@ impl Worker for MetadataMaintenance {
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         match self.kind {
             Kind::ExpireUploads => Some(Queue::Uploads),
             Kind::ExpireOutcomes => None,
@@ -183,4 +183,4 @@ impl Worker for MetadataMaintenance {
 
 /// Rows per step. They occupy the metadata's writer for a few milliseconds, so no request waits
 /// longer than that.
-const STEP: usize = 200;
+const ROWS_PER_STEP: usize = 200;

@@ -48,8 +48,8 @@ pub struct Sweeper {
     removed_drives: BTreeSet<DriveId>,
     swept_blobs: u64,
     /// Number of blobs whose rows were kept in this round because a drive did not confirm a delete.
-    kept_this_round: u64,
-    kept_last_round: u64,
+    blocked_this_round: u64,
+    blocked_last_round: u64,
     /// Number of rows skipped in this round, because they belong to other regions or a download
     /// needs them.
     skipped_rows: u64,
@@ -73,8 +73,8 @@ impl Sweeper {
             cursor: None,
             removed_drives: BTreeSet::new(),
             swept_blobs: 0,
-            kept_this_round: 0,
-            kept_last_round: 0,
+            blocked_this_round: 0,
+            blocked_last_round: 0,
             skipped_rows: 0,
         }
     }
@@ -93,20 +93,20 @@ impl Sweeper {
         due: &[(Garbage, bool)],
         cutoff: &Cutoff,
     ) -> Result<Vec<Garbage>, WorkError> {
-        let ours = due.iter().filter(|(_, is_ours)| *is_ours);
-        let mut ours: Vec<Garbage> = ours.map(|(row, _)| row.clone()).collect();
+        let own_rows = due.iter().filter(|(_, is_ours)| *is_ours);
+        let mut own_rows: Vec<Garbage> = own_rows.map(|(row, _)| row.clone()).collect();
         // `begin_sweeps` also spares the blobs of running downloads. Filter them out first anyway,
         // or a download of 10,000 parts would cost 10,000 transactions per round.
-        if let (Some(first), Some(last)) = (ours.first(), ours.last())
+        if let (Some(first), Some(last)) = (own_rows.first(), own_rows.last())
             && !cutoff.being_read.is_empty()
         {
             let needed = self
                 .metadata
                 .garbage_of_versions(first, last, &cutoff.being_read);
             let needed = needed.await?;
-            ours.retain(|row| !needed.contains(&row.blob));
+            own_rows.retain(|row| !needed.contains(&row.blob));
         }
-        Ok(ours)
+        Ok(own_rows)
     }
 
     /// Sweeps the blobs as one batch. If a damaged row makes a batch fail, the batch is halved
@@ -145,10 +145,11 @@ impl Sweeper {
         blobs: BTreeSet<BlobId>,
         cutoff: &Cutoff,
     ) -> Result<(), MetadataError> {
-        let (sooner_ms, being_read) = (cutoff.sooner_ms(), Arc::clone(&cutoff.being_read));
+        let (grace_reduction_ms, being_read) =
+            (cutoff.grace_reduction_ms(), Arc::clone(&cutoff.being_read));
         let begun = self
             .metadata
-            .begin_sweeps(blobs, &self.region, sooner_ms, being_read);
+            .begin_sweeps(blobs, &self.region, grace_reduction_ms, being_read);
         let (mut finished, mut dead) = (BTreeSet::new(), Vec::new());
         for (blob, outcome) in begun.await? {
             match outcome {
@@ -175,7 +176,7 @@ impl Sweeper {
             self.metadata.finish_sweeps(finished).await?;
         }
         self.swept_blobs += deleted_count as u64;
-        self.kept_this_round += (deleted.len() - deleted_count) as u64;
+        self.blocked_this_round += (deleted.len() - deleted_count) as u64;
         Ok(())
     }
 
@@ -214,10 +215,10 @@ impl Worker for Sweeper {
             Some(sweep_policy) => sweep_policy.cutoff(&self.metadata).await?,
             None => Cutoff::after_grace(),
         };
-        let sooner_ms = cutoff.sooner_ms();
+        let grace_reduction_ms = cutoff.grace_reduction_ms();
         let due = self
             .metadata
-            .due_garbage_sooner(self.cursor.as_ref(), self.batch, sooner_ms)
+            .due_garbage_sooner(self.cursor.as_ref(), self.batch, grace_reduction_ms)
             .await?;
         let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
         self.batch = if is_any_ours {
@@ -232,13 +233,13 @@ impl Worker for Sweeper {
         }
         let Some((last, _)) = due.last().cloned() else {
             self.cursor = None;
-            self.kept_last_round = std::mem::take(&mut self.kept_this_round);
+            self.blocked_last_round = std::mem::take(&mut self.blocked_this_round);
             return Ok(Progress::Idle);
         };
-        let ours = self.sweepable_rows(&due, &cutoff).await?;
-        self.skipped_rows += (due.len() - ours.len()) as u64;
-        if !ours.is_empty() {
-            let blobs = BTreeSet::from_iter(ours.iter().map(|row| row.blob));
+        let own_rows = self.sweepable_rows(&due, &cutoff).await?;
+        self.skipped_rows += (due.len() - own_rows.len()) as u64;
+        if !own_rows.is_empty() {
+            let blobs = BTreeSet::from_iter(own_rows.iter().map(|row| row.blob));
             let swept = self.sweep_all(blobs, &cutoff).await;
             let next = if swept.is_ok() {
                 self.own_batch * 2
@@ -253,18 +254,18 @@ impl Worker for Sweeper {
         Ok(Progress::Busy)
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         let sweep_policy = self.sweep_policy.as_mut();
         let is_short = sweep_policy.is_some_and(|it| it.check_space(&self.metadata));
-        (!is_short && self.kept_last_round == 0).then_some(Queue::Garbage)
+        (!is_short && self.blocked_last_round == 0).then_some(Queue::Garbage)
     }
 
     async fn wait(&mut self) {
         // Kept rows wait for a drive to return, which takes a while. Garbage that becomes due
         // meanwhile has already waited an hour, so a longer pause does no harm.
         let skipped_rows = std::mem::take(&mut self.skipped_rows);
-        let pause = if self.kept_last_round > 0 || skipped_rows > MAX_SKIPPED_ROWS {
-            PAUSE_WHEN_KEPT
+        let pause = if self.blocked_last_round > 0 || skipped_rows > MAX_SKIPPED_ROWS {
+            PAUSE_WHEN_BLOCKED
         } else {
             PAUSE
         };
@@ -278,7 +279,7 @@ impl Worker for Sweeper {
     }
 
     fn doing(&self) -> String {
-        let kept = self.kept_last_round.max(self.kept_this_round);
+        let kept = self.blocked_last_round.max(self.blocked_this_round);
         format!(
             "{} blobs removed, {kept} waiting for a drive to come back",
             self.swept_blobs
@@ -344,7 +345,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// A round that skips more rows than this is followed by the longer pause.
 const MAX_SKIPPED_ROWS: u64 = 1000;
 /// Pause after a round that kept rows or skipped many, because each round reads all of them again.
-const PAUSE_WHEN_KEPT: Duration = Duration::from_secs(30);
+const PAUSE_WHEN_BLOCKED: Duration = Duration::from_secs(30);
 const CHECK_SPACE_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

@@ -128,7 +128,7 @@ impl Marks {
         let records = match self.metadata.mark_records().await? {
             Some(records) => records,
             None => {
-                self.metadata.name_epoch().await?;
+                self.metadata.ensure_epoch_id().await?;
                 let named = self.metadata.mark_records().await?;
                 named.ok_or(MetadataError::NotFound("epoch"))?
             }

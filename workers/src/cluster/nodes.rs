@@ -96,7 +96,7 @@ impl NodeWatch {
             metadata,
             store,
             workers: workers.table(),
-            move_lease_name: workers.moving_lease(),
+            move_lease_name: workers.move_lease(),
             observed: ObservedDrives::default(),
             conflicts: Vec::new(),
             recorded_findings: 0,
@@ -131,7 +131,7 @@ impl NodeWatch {
         let seen = seen.max().unwrap_or_default();
         if seen > self.highest_generation {
             self.metadata
-                .raise_lease(&self.move_lease_name, seen)
+                .bump_lease_generation(&self.move_lease_name, seen)
                 .await?;
             self.highest_generation = seen;
         }

@@ -44,7 +44,7 @@ impl Rewrapper {
         for key in self.keyring.keys().iter().filter(|key| key.id() != new_key) {
             let id = key.id().as_str();
             let after = self.cursors.get(id).copied();
-            let page = self.metadata.wrapped_by(id, after, STEP).await?;
+            let page = self.metadata.wrapped_by(id, after, ROWS_PER_STEP).await?;
             if !page.is_empty() {
                 return Ok(page);
             }
@@ -121,7 +121,7 @@ impl Worker for Rewrapper {
 
 /// Rows per step. This occupies the metadata writer for a few milliseconds, which bounds the delay
 /// for requests.
-const STEP: usize = 200;
+const ROWS_PER_STEP: usize = 200;
 /// Interval between checks. Each check scans the access keys and does one index lookup per old key.
 /// There are rarely any old keys.
 const PAUSE: Duration = Duration::from_secs(5);

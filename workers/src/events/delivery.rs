@@ -31,7 +31,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::letters::DeadLetterState;
-use super::EventFacts;
+use super::CommonEventFields;
 use super::event::{body, name, rule_for, test_body};
 use super::log::{Log, SavedState};
 use super::status::StatusCell;
@@ -43,7 +43,7 @@ use crate::worker::RETRY;
 pub(super) struct Delivery<L, T> {
     log: Arc<L>,
     target: Arc<T>,
-    facts: Arc<EventFacts>,
+    common_fields: Arc<CommonEventFields>,
     status_cell: Arc<StatusCell>,
     clock: Arc<dyn Clock>,
     window: Window,
@@ -72,7 +72,7 @@ pub(super) struct Delivery<L, T> {
 
 /// The context that a delivery gets from its worker.
 pub(super) struct DeliveryContext {
-    pub(super) facts: Arc<EventFacts>,
+    pub(super) common_fields: Arc<CommonEventFields>,
     pub(super) status_cell: Arc<StatusCell>,
     pub(super) clock: Arc<dyn Clock>,
     /// Whether an operator paused all deliveries.
@@ -108,7 +108,7 @@ struct Breaker {
 impl Breaker {
     /// Records a failure. `wait` is the target's `Retry-After`.
     fn failed(&mut self, began: Instant, now: Instant, wait: Option<Duration>) {
-        let requested = now + wait.unwrap_or_default().min(LONGEST_WAIT);
+        let requested = now + wait.unwrap_or_default().min(MAX_RETRY_AFTER);
         self.open_until = self.open_until.max(requested);
         if self.failures > 0 && began < self.opened_at {
             return;
@@ -137,7 +137,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
     ) -> Self {
         let now = Instant::now();
         let DeliveryContext {
-            facts,
+            common_fields,
             status_cell,
             clock,
             paused,
@@ -147,7 +147,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Self {
             log,
             target,
-            facts,
+            common_fields,
             status_cell,
             clock,
             window: Window::new(begin.cursor),
@@ -346,7 +346,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
             cursor: change.cursor,
             name,
             bucket_name: bucket_name.clone(),
-            body: body(&self.facts, change, bucket_name, rule),
+            body: body(&self.common_fields, change, bucket_name, rule),
             at_ms: change.at_ms,
         };
         if let Some(author) = &rule.author
@@ -531,7 +531,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
     ) -> Result<(), MetadataError> {
         self.message.in_flight = false;
         let now_ms = self.clock.now_ms();
-        let is_old = now_ms.saturating_sub(message.at_ms) > MESSAGE_KEPT_MS;
+        let is_old = now_ms.saturating_sub(message.at_ms) > TEST_MESSAGE_TTL_MS;
         if let PostOutcome::Poison(refusal) | PostOutcome::Failing(refusal, _) = &outcome {
             self.status_cell.failed(&refusal.0, now_ms);
         }
@@ -539,7 +539,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
             && !is_old
         {
             self.message.tries = self.message.tries.saturating_add(1);
-            let wait = wait.unwrap_or_default().min(LONGEST_WAIT);
+            let wait = wait.unwrap_or_default().min(MAX_RETRY_AFTER);
             self.message.next_check_at = Instant::now() + wait.max(RETRY.pause(self.message.tries));
             return Ok(());
         }
@@ -600,7 +600,7 @@ const PAGE: usize = 250;
 /// Maximum number of keys with an event in flight.
 const MAX_IN_FLIGHT: usize = 32;
 /// The longest `Retry-After` that is honoured. A longer one is shortened to this.
-const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// Maximum number of cached rule sets.
 const MAX_CACHED_RULES: usize = 1000;
 /// Interval between polls of the change log.
@@ -614,7 +614,7 @@ const IDLE_SAVE_EVERY: Duration = Duration::from_secs(5);
 /// Interval between polls for test messages.
 const MESSAGES_EVERY: Duration = Duration::from_secs(1);
 /// How long a test message is retried: a day.
-const MESSAGE_KEPT_MS: u64 = 24 * 3600 * 1000;
+const TEST_MESSAGE_TTL_MS: u64 = 24 * 3600 * 1000;
 /// Maximum age of the status that operators see.
 const STATUS_EVERY: Duration = Duration::from_secs(2);
 /// Age at which unread rows are reported as blocked. It exceeds the duration of a request's

@@ -10,7 +10,7 @@ use holdfast_model::timestamp::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
 
-use super::EventFacts;
+use super::CommonEventFields;
 
 /// Returns the S3 name of an event, or `None` if S3 has no such event.
 pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
@@ -64,7 +64,7 @@ fn covers(pattern: &str, name: &str) -> bool {
 
 /// Builds the JSON body that is posted for a change.
 pub(super) fn body(
-    facts: &EventFacts,
+    common_fields: &CommonEventFields,
     change: &Change,
     bucket: &str,
     rule: &NotificationRule,
@@ -78,7 +78,7 @@ pub(super) fn body(
         "Records": [{
             "eventVersion": version(change.event),
             "eventSource": "aws:s3",
-            "awsRegion": facts.region.as_str(),
+            "awsRegion": common_fields.region.as_str(),
             "eventTime": Timestamp::from_ms(change.at_ms).iso8601_exact(),
             "eventName": name.strip_prefix("s3:").unwrap_or(name),
             "userIdentity": { "principalId": principal },
@@ -89,7 +89,7 @@ pub(super) fn body(
                 "configurationId": rule.id,
                 "bucket": {
                     "name": bucket,
-                    "ownerIdentity": { "principalId": facts.owner_id },
+                    "ownerIdentity": { "principalId": common_fields.owner_id },
                     "arn": format!("arn:aws:s3:::{bucket}"),
                 },
                 "object": object(change),
@@ -127,7 +127,7 @@ fn response_elements(change: &Change) -> Value {
 }
 
 fn object(change: &Change) -> Value {
-    let mut object = json!({ "key": key_text(&change.key) });
+    let mut object = json!({ "key": encode_key(&change.key) });
     if version(change.event) == WRITE_EVENT_VERSION {
         let sequencer = format!("{:016X}{:016X}", change.bucket.0, change.sequence);
         object["sequencer"] = sequencer.into();
@@ -164,7 +164,7 @@ pub(super) fn test_body(message: &TestMessage) -> String {
 }
 
 /// Encodes a key like a form value: a space becomes `+`. Slashes stay, as at AWS.
-fn key_text(key: &[u8]) -> String {
+fn encode_key(key: &[u8]) -> String {
     percent_encode(key, KEY_ESCAPES)
         .to_string()
         .replace("%20", "+")
@@ -227,14 +227,14 @@ mod tests {
 
     #[test]
     fn a_record_is_as_aws_writes_it() {
-        let facts = EventFacts {
+        let common_fields = CommonEventFields {
             region: Region::parse("eu-1").unwrap(),
             owner_id: "owner".to_owned(),
         };
         let mut put = change(ChangeEvent::Put, "films/red flower+é~.jpg");
         put.version_id = VersionId("0123".to_owned());
         let body = body(
-            &facts,
+            &common_fields,
             &put,
             "b",
             &rule(&["s3:ObjectCreated:*"], None, None),
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn what_no_request_asked_for_is_the_services_own() {
-        let facts = EventFacts {
+        let common_fields = CommonEventFields {
             region: Region::parse("eu-1").unwrap(),
             owner_id: "owner".to_owned(),
         };
@@ -284,7 +284,8 @@ mod tests {
             ..change(ChangeEvent::ExpireDelete, "k")
         };
         let rule = rule(&["s3:LifecycleExpiration:*"], None, None);
-        let found: Value = serde_json::from_str(&body(&facts, &expired, "b", &rule)).unwrap();
+        let found: Value =
+            serde_json::from_str(&body(&common_fields, &expired, "b", &rule)).unwrap();
         let record = &found["Records"][0];
         assert_eq!(record["eventName"], "LifecycleExpiration:Delete");
         assert_eq!(record["eventVersion"], "2.3");
@@ -301,7 +302,7 @@ mod tests {
 
     #[test]
     fn a_transition_names_its_storage_class() {
-        let facts = EventFacts {
+        let common_fields = CommonEventFields {
             region: Region::parse("eu-1").unwrap(),
             owner_id: "owner".to_owned(),
         };
@@ -310,7 +311,8 @@ mod tests {
             ..change(ChangeEvent::Transition, "k")
         };
         let rule = rule(&["s3:LifecycleTransition"], None, None);
-        let found: Value = serde_json::from_str(&body(&facts, &transition, "b", &rule)).unwrap();
+        let found: Value =
+            serde_json::from_str(&body(&common_fields, &transition, "b", &rule)).unwrap();
         let record = &found["Records"][0];
         assert_eq!(record["eventName"], "LifecycleTransition");
         assert_eq!(record["eventVersion"], "2.3");

@@ -71,7 +71,7 @@ pub(super) trait Log: Send + Sync + 'static {
     ) -> Result<Option<DeadLetterRetry>, MetadataError>;
 
     /// Records the result of retrying a dead letter.
-    async fn settle_letter(
+    async fn record_retry_outcome(
         &self,
         request: DeadLetterRetry,
         outcome: RetryOutcome,
@@ -197,7 +197,7 @@ impl Log for MetadataLog {
     }
 
     async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError> {
-        self.metadata.pass_changes(&self.consumer, cursor).await
+        self.metadata.advance_consumer(&self.consumer, cursor).await
     }
 
     async fn store_dead_letter(&self, letter: DeadLetter) -> Result<(), MetadataError> {
@@ -213,13 +213,13 @@ impl Log for MetadataLog {
             .await
     }
 
-    async fn settle_letter(
+    async fn record_retry_outcome(
         &self,
         request: DeadLetterRetry,
         outcome: RetryOutcome,
     ) -> Result<(), MetadataError> {
         self.metadata
-            .settle_dead_letter(&self.consumer, request, outcome)
+            .record_dead_letter_retry(&self.consumer, request, outcome)
             .await
     }
 

@@ -47,13 +47,13 @@ pub(super) struct Window {
     ready: BTreeSet<(Instant, Slot)>,
     /// A key whose events are held back while one of its dead letters (events that were set aside)
     /// is posted again.
-    held: Option<Held>,
+    held: Option<HeldKey>,
     /// How far the log was read.
     read_to: ChangeCursor,
 }
 
 #[derive(Debug)]
-struct Held {
+struct HeldKey {
     key: KeyName,
     /// The key's first event and its due time. `None` if that event is in flight or the key has no
     /// event.
@@ -66,11 +66,11 @@ struct Entry {
     /// done.
     before: ChangeCursor,
     /// The event, until it is done.
-    waiting: Option<Waiting>,
+    waiting: Option<PendingEvent>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingEvent {
     key: KeyName,
     event: Arc<Event>,
     tries: u32,
@@ -141,7 +141,7 @@ impl Window {
         }
         self.entries.push_back(Entry {
             before,
-            waiting: Some(Waiting {
+            waiting: Some(PendingEvent {
                 key,
                 event: Arc::new(event),
                 tries: 0,
@@ -182,12 +182,12 @@ impl Window {
         if let Some(first) = first {
             self.ready.remove(&first);
         }
-        self.held = Some(Held { key, first });
+        self.held = Some(HeldKey { key, first });
     }
 
     /// Returns whether the held key has no event in flight.
     pub(super) fn is_free(&self) -> bool {
-        let is_free = |held: &Held| held.first.is_some() || !self.keys.contains_key(&held.key);
+        let is_free = |held: &HeldKey| held.first.is_some() || !self.keys.contains_key(&held.key);
         self.held.as_ref().is_none_or(is_free)
     }
 
@@ -261,7 +261,7 @@ impl Window {
         usize::try_from(slot.0.checked_sub(self.first)?).ok()
     }
 
-    fn waiting(&mut self, slot: Slot) -> Option<&mut Waiting> {
+    fn waiting(&mut self, slot: Slot) -> Option<&mut PendingEvent> {
         let at = self.index(slot)?;
         self.entries.get_mut(at)?.waiting.as_mut()
     }

@@ -40,12 +40,12 @@ pub struct Risk {
     /// The fewest spares that any blob has, at risk or not, and that blob's layout.
     pub weakest: Option<(i16, Layout)>,
     /// The highest `m` of any blob's layout.
-    pub most_parity: u8,
+    pub max_parity: u8,
     /// Blobs whose fragments span too few zones or nodes.
     pub misplaced: Misplaced,
     /// The drives whose fragments counted as intact, each with the *session* of its storage node: a
     /// number that changes when the node restarts.
-    pub relied_on: BTreeMap<DriveId, Option<u64>>,
+    pub trusted_drives: BTreeMap<DriveId, Option<u64>>,
 }
 
 /// Blobs that span fewer zones or nodes than a new write would if all drives were healthy.
@@ -65,7 +65,7 @@ impl Risk {
     pub fn is_outdated(&self, drives: &[Drive], marks: Option<&Marks>) -> bool {
         let behind = marks.map(|it| it.status().behind).unwrap_or_default();
         drives.iter().any(|drive| {
-            self.relied_on.get(&drive.id).is_some_and(|session| {
+            self.trusted_drives.get(&drive.id).is_some_and(|session| {
                 !drive.state.readable()
                     || behind.contains_key(&drive.id)
                     || marks.is_some_and(|it| it.session(drive.id) != *session)
@@ -101,7 +101,7 @@ impl Risk {
         // it must not make the blob count as unreadable either.
         let spares = certain_spares.max(reachable_spares.min(0));
         if set.blobs > 0 {
-            self.most_parity = self.most_parity.max(layout.m());
+            self.max_parity = self.max_parity.max(layout.m());
             if self.weakest.is_none_or(|it| spares < it.0) {
                 self.weakest = Some((spares, layout));
             }
@@ -168,7 +168,7 @@ impl Census {
     /// Makes the census run again soon after `changes` signals that the pending repairs have
     /// changed.
     #[must_use]
-    pub fn again_on(mut self, changes: watch::Receiver<()>) -> Self {
+    pub fn rerun_on(mut self, changes: watch::Receiver<()>) -> Self {
         self.changes = Some(changes);
         self
     }
@@ -193,7 +193,7 @@ impl Census {
         }
         let mut drives = Drives::new(&self.store.drives());
         let session = |drive: DriveId| self.marks.as_ref().and_then(|it| it.session(drive));
-        let mut relied_on: BTreeMap<_, _> = drives
+        let mut trusted_drives: BTreeMap<_, _> = drives
             .readable
             .iter()
             .map(|it| (*it, session(*it)))
@@ -204,13 +204,13 @@ impl Census {
             let readable = drives.readable.iter().copied().collect();
             drives.behind.extend(marks.behind_now(readable).await?);
         }
-        relied_on.retain(|drive, _| !drives.behind.contains(drive));
+        trusted_drives.retain(|drive, _| !drives.behind.contains(drive));
         Ok(Pass {
             began: Instant::now(),
             walk: SetWalk::new(SetFilter::All),
             drives,
             risk: Risk {
-                relied_on,
+                trusted_drives,
                 ..Risk::default()
             },
         })
@@ -334,7 +334,7 @@ impl Drives {
             behind: HashSet::new(),
             states: drives.iter().map(|drive| (drive.id, drive.state)).collect(),
             spread: Spread::over(drives),
-            spread_if_healthy: Spread::if_all_were_well(drives),
+            spread_if_healthy: Spread::assuming_healthy(drives),
         }
     }
 }

@@ -170,14 +170,14 @@ impl Inventory {
         let drives = self.store.known_drives();
         drives
             .iter()
-            .any(|found| found.id == drive && is_compared(found))
+            .any(|found| found.id == drive && is_checkable(found))
     }
 
     /// Returns whether a pass must be repeated, because a skipped drive is back or a fragment was
     /// adopted. A drive may hold only one fragment of a placement. An adoption frees the drive that
     /// the placement named before, which may allow another adoption there.
     fn needs_repeat(&self, report: &InventoryReport) -> bool {
-        let is_back = |drive: &Drive| is_compared(drive) && report.skipped.contains(&drive.id);
+        let is_back = |drive: &Drive| is_checkable(drive) && report.skipped.contains(&drive.id);
         report.adopted > 0
             || !report.skipped.is_empty() && self.store.known_drives().iter().any(is_back)
     }
@@ -195,7 +195,7 @@ impl Inventory {
 
 /// Returns whether the inventory checks a drive. A full drive is included: it may stay full for
 /// months, and reads from it are reliable.
-fn is_compared(drive: &Drive) -> bool {
+fn is_checkable(drive: &Drive) -> bool {
     drive.state.is_online_or_draining() || drive.is_full()
 }
 
@@ -222,7 +222,7 @@ impl Worker for Inventory {
     /// Runs one step. A call after `Idle` begins a new cycle, which is how `admin worker run`
     /// forces one. The exception is when `wait` ended only to check a rolled-back drive.
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        if self.compare_behind().await? {
+        if self.compare_rolled_back().await? {
             return Ok(Progress::Busy);
         }
         let is_between_cycles = std::mem::take(&mut self.is_between_cycles);
@@ -259,7 +259,7 @@ impl Worker for Inventory {
             let left = self.due.saturating_duration_since(Instant::now());
             if left.is_zero() || self.last_report.borrow().adopted > 0 {
                 // Always pause between cycles, however short the period is.
-                return tokio::time::sleep(SHORTEST_PAUSE).await;
+                return tokio::time::sleep(MIN_PAUSE).await;
             }
             tokio::time::sleep(left.min(POLL_INTERVAL)).await;
             if self.has_missed_drive() {
@@ -315,7 +315,7 @@ const PAGE: usize = 500;
 /// Interval between checks for drives that are back online.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum pause between two cycles.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
+const MIN_PAUSE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests;

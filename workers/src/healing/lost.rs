@@ -122,11 +122,11 @@ impl LostDrives {
         let mut final_for = BTreeSet::new();
         if !self.removed.is_empty() {
             let now = self.metadata.running().await?;
-            let settled = self
+            let final_drives = self
                 .removed
                 .iter()
                 .filter(|(_, then)| now.are_later_than(**then));
-            final_for.extend(settled.map(|(drive, _)| *drive));
+            final_for.extend(final_drives.map(|(drive, _)| *drive));
         }
         Ok(Walk {
             began: Instant::now(),
@@ -153,7 +153,7 @@ impl LostDrives {
             // Drop the drive's rows of strays (leftover fragments that await deletion), which
             // writes may have added during its removal. Nothing can be deleted from a removed
             // drive, so they would stay forever.
-            self.metadata.forget_strays_of(drive).await?;
+            self.metadata.delete_stray_records(drive).await?;
             self.removed.remove(&drive);
             self.lost.remove(&drive);
             self.finished_drives.insert(drive);
@@ -283,7 +283,7 @@ impl Worker for LostDrives {
         Ok(Progress::Busy)
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         let drives = self.store.known_drives();
         let are_readable =
             self.unreadable_since.is_empty() && drives.iter().all(|it| it.state.readable());
@@ -295,10 +295,10 @@ impl Worker for LostDrives {
     }
 
     fn doing(&self) -> String {
-        let waited_for = self.unreadable_since.iter().filter(|(drive, _)| {
+        let not_yet_lost = self.unreadable_since.iter().filter(|(drive, _)| {
             !self.lost.contains(*drive) && !self.finished_drives.contains(*drive)
         });
-        let next = waited_for
+        let next = not_yet_lost
             .map(|(drive, since)| (self.gone_after.saturating_sub(since.elapsed()), drive))
             .min();
         if let Some((left, drive)) = next {

@@ -27,7 +27,7 @@ pub struct ParityReport {
     /// Number of checked blobs whose parity does not match.
     pub wrong: u64,
     /// Number of sampled blobs with a missing, corrupt or unreachable fragment.
-    pub not_whole: u64,
+    pub incomplete_blobs: u64,
 }
 
 /// The worker that checks parity.
@@ -82,7 +82,7 @@ impl ParitySampler {
     }
 
     async fn next_page(&mut self) -> Result<Progress, WorkError> {
-        let walk = self.walk.get_or_insert(PlacementWalk::of_newest());
+        let walk = self.walk.get_or_insert(PlacementWalk::from_start());
         let Some(page) = self.metadata.next_placements(walk, PAGE).await? else {
             self.walk = None;
             self.salt = self.salt.wrapping_add(1);
@@ -102,13 +102,17 @@ impl ParitySampler {
 
     async fn check(&self, location: BlobLocation) -> Result<(), WorkError> {
         match self.blobs.check_parity(&location).await {
-            ParityCheck::Fits => self.report.send_modify(|report| report.checked += 1),
-            ParityCheck::NotWhole(reason) => {
+            ParityCheck::Consistent => self.report.send_modify(|report| report.checked += 1),
+            ParityCheck::Incomplete(reason) => {
                 tracing::debug!(blob = %location.blob, "skipped a blob's parity check: {reason}");
-                self.report.send_modify(|report| report.not_whole += 1);
+                self.report
+                    .send_modify(|report| report.incomplete_blobs += 1);
             }
             ParityCheck::Wrong { stripe, fragments } => {
-                let owners = self.metadata.audit_owners(location.blob, OWNERS).await?;
+                let owners = self
+                    .metadata
+                    .audit_owners(location.blob, MAX_REPORTED_OBJECTS)
+                    .await?;
                 let objects: Vec<String> = owners
                     .iter()
                     .map(|owner| {
@@ -161,7 +165,7 @@ impl Worker for ParitySampler {
     async fn wait(&mut self) {
         let due = self.began + self.period;
         let left = due.saturating_duration_since(tokio::time::Instant::now());
-        tokio::time::sleep(left.max(SHORTEST_PAUSE)).await;
+        tokio::time::sleep(left.max(MIN_PAUSE)).await;
     }
 
     fn doing(&self) -> String {
@@ -171,7 +175,7 @@ impl Worker for ParitySampler {
             report.cycles + 1,
             report.checked,
             report.wrong,
-            report.not_whole
+            report.incomplete_blobs
         )
     }
 }
@@ -179,9 +183,9 @@ impl Worker for ParitySampler {
 /// Number of blobs per page.
 const PAGE: usize = 500;
 /// Maximum number of objects that the report of wrong parity names.
-const OWNERS: usize = 3;
+const MAX_REPORTED_OBJECTS: usize = 3;
 /// Minimum pause between two cycles.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_PAUSE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -222,7 +226,7 @@ mod tests {
                 cycles: 1,
                 checked: 5,
                 wrong: 0,
-                not_whole: 1
+                incomplete_blobs: 1
             }
         );
     }

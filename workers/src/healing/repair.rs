@@ -40,12 +40,12 @@ use self::strays::{StrayPass, StrayStep};
 use crate::cleanup::sweep::{Cutoff, SweepPolicy};
 use crate::cluster::marks::Marks;
 use crate::placement::moves::{
-    Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, chunk_bytes, is_large_cluster,
+    Chunks, Job, Kind, MOVE_LEASE, Mover, Outcome, Selection, chunk_bytes, is_large_cluster,
 };
 use crate::placement::task_queue::{PAGES_PER_STEP, TaskQueue};
-use crate::worker::{Advance, DEFAULT_PACE_PERCENT, Progress, WorkError, Worker};
+use crate::worker::{DEFAULT_PACE_PERCENT, Progress, ProgressCounts, WorkError, Worker};
 
-pub use self::status::{Owed, RepairHandle, RepairStatus};
+pub use self::status::{RepairBacklog, RepairHandle, RepairStatus};
 
 /// The repair worker.
 pub struct Repairer {
@@ -78,9 +78,9 @@ struct Round {
     /// that work.
     wasted_time: Duration,
     /// Whether this round has reached its last phase, which deletes strays.
-    has_swept: bool,
+    has_begun_strays: bool,
     /// Number of debts that this round cleared, by a rebuild or because the fragment was intact.
-    settled: u64,
+    cleared_debts: u64,
     /// Number of fragments that could not be repaired, for lack of a target drive or of sources.
     blocked: u64,
     error: Option<String>,
@@ -94,8 +94,8 @@ impl Round {
             began: Instant::now(),
             restart: Instant::now() + RESTART_AFTER,
             wasted_time: Duration::ZERO,
-            has_swept: false,
-            settled: 0,
+            has_begun_strays: false,
+            cleared_debts: 0,
             blocked: 0,
             error: None,
             last_written: None,
@@ -297,14 +297,17 @@ impl Repairer {
         }
         let drive = |index: FragmentIndex| location.placement.drives[usize::from(index.0)];
         let offline = debts.iter().filter(|debt| {
-            let drive = drive(debt.index).or(debt.meant);
+            let drive = drive(debt.index).or(debt.intended_drive_id);
             drive.is_none_or(|it| !is_readable(&self.states, it))
         });
         let offline: Vec<FragmentIndex> = offline.map(|debt| debt.index).collect();
         let mut targets = Vec::new();
         if is_large_cluster(drives) && !offline.is_empty() {
             targets = self.chunks.targets(&location, &offline, || {
-                let excluded: Vec<DriveId> = debts.iter().filter_map(|debt| debt.meant).collect();
+                let excluded: Vec<DriveId> = debts
+                    .iter()
+                    .filter_map(|debt| debt.intended_drive_id)
+                    .collect();
                 let blobs = &self.task_queue.mover.blobs;
                 let targets = blobs.choose_targets(&location, &offline, &excluded);
                 let bytes = chunk_bytes(drives, &targets);
@@ -322,7 +325,7 @@ impl Repairer {
         let error = outcomes.iter().rev().find_map(|it| it.error.clone());
         let refused = outcomes.iter().flat_map(|it| it.refused.iter().copied());
         self.chunks.avoid(&refused.collect::<Vec<_>>());
-        round.settled += written + found_intact;
+        round.cleared_debts += written + found_intact;
         round.blocked += sum(|it| it.blocked);
         round.count_step(
             began.elapsed(),
@@ -337,7 +340,7 @@ impl Repairer {
         self.handle.change(|status| {
             status.repaired_fragments += written;
             status.repaired_bytes += bytes;
-            status.found_well += found_intact;
+            status.intact_fragments += found_intact;
             status.remaining_bytes = status.remaining_bytes.saturating_sub(bytes);
             status.failures += failed;
             if let Some(error) = &error {
@@ -371,7 +374,7 @@ impl Repairer {
             self.repair(round, began).await?;
             return Ok(false);
         }
-        if !std::mem::replace(&mut round.has_swept, true) {
+        if !std::mem::replace(&mut round.has_begun_strays, true) {
             self.begin_strays().await?;
         }
         // A slow count or stray pass continues during the next round.
@@ -382,18 +385,18 @@ impl Repairer {
     /// Finishes a round. The next round starts immediately if this one made progress.
     fn end_round(&mut self, round: Round) -> Progress {
         self.pause = match round.blocked > MANY_BLOCKED {
-            true => round.began.elapsed().clamp(PAUSE, LONGEST_PAUSE),
+            true => round.began.elapsed().clamp(PAUSE, MAX_PAUSE),
             false => PAUSE,
         };
         self.handle.change(|status| {
             status.blocked = round.blocked;
             status.last_error = round.error.unwrap_or_default();
         });
-        if round.settled > 0 {
+        if round.cleared_debts > 0 {
             self.next_count = Instant::now();
             self.handle.debts_changed();
         }
-        match round.settled > 0 || self.count.is_some() || self.strays.is_some() {
+        match round.cleared_debts > 0 || self.count.is_some() || self.strays.is_some() {
             true => Progress::Busy,
             false => Progress::Idle,
         }
@@ -416,14 +419,14 @@ impl Worker for Repairer {
     }
 
     fn lease(&self) -> &'static str {
-        MOVING
+        MOVE_LEASE
     }
 
     /// Returns the default share of the time that the repair may work. It works without rests if
     /// clients are idle or the repair is urgent. That applies only once the round has repaired
     /// something, so that a round of blocked fragments does not spin.
-    fn usual_pace(&self) -> u8 {
-        let is_repairing = self.round.as_ref().is_some_and(|it| it.settled > 0);
+    fn default_pace(&self) -> u8 {
+        let is_repairing = self.round.as_ref().is_some_and(|it| it.cleared_debts > 0);
         match is_repairing && (self.clients.are_idle() || self.is_urgent()) {
             true => 100,
             false => DEFAULT_PACE_PERCENT,
@@ -466,7 +469,7 @@ impl Worker for Repairer {
         step.map(|_| Progress::Busy)
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         let status = self.handle.status();
         (status.by_spares.is_empty() && status.blocked == 0).then_some(Queue::Repairs)
     }
@@ -486,18 +489,18 @@ impl Worker for Repairer {
     }
 
     /// Returns the progress through the backlog of the last count, in bytes.
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         let status = self.handle.status();
         let total: u64 = status.by_spares.values().map(|backlog| backlog.bytes).sum();
-        (total > 0).then(|| Advance {
+        (total > 0).then(|| ProgressCounts {
             done: total.saturating_sub(status.remaining_bytes),
             total,
             unit: "bytes",
         })
     }
 
-    fn longest_rest(&self) -> Duration {
-        LONGEST_REST
+    fn max_rest(&self) -> Duration {
+        MAX_REST
     }
 
     fn doing(&self) -> String {
@@ -509,7 +512,7 @@ impl Worker for Repairer {
             .sum();
         format!(
             "{} fragments repaired, {} found intact, {backlog} pending at the last count",
-            status.repaired_fragments, status.found_well
+            status.repaired_fragments, status.intact_fragments
         )
     }
 }
@@ -524,14 +527,14 @@ const REST_FACTOR_AT_HALF_PACE: u32 = 8;
 /// Pause after a round that repaired nothing. With many blocked fragments, the pause is as long as
 /// the round took.
 const PAUSE: Duration = Duration::from_secs(5);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 const MANY_BLOCKED: u64 = 2000;
 /// Interval between checks for drives that went offline or came back.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SPACE_CHECKS_PER_POLL: u32 = 4;
 /// Maximum rest after a step. It is long because a step with a large blob may take seconds, and the
 /// rest must be proportional to the step.
-const LONGEST_REST: Duration = Duration::from_secs(10);
+const MAX_REST: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests;

@@ -50,7 +50,7 @@ pub struct Sampler {
 
 /// The result of one check.
 enum SampleOutcome {
-    Good,
+    Valid,
     Deleted,
     Unreachable(String),
     /// Descriptions of the damage, and the debts (pending repairs) to record.
@@ -137,7 +137,7 @@ impl Sampler {
                 .check_fragment(location, fragment.index, drive)
                 .await
             {
-                FragmentCheck::Good => continue,
+                FragmentCheck::Valid => continue,
                 FragmentCheck::Unreadable(reason) => {
                     unreached = Some(reason);
                     continue;
@@ -157,7 +157,7 @@ impl Sampler {
         Ok(match (problems.is_empty(), unreached) {
             (false, _) => SampleOutcome::Damaged(problems, debts),
             (true, Some(reason)) => SampleOutcome::Unreachable(reason),
-            (true, None) => SampleOutcome::Good,
+            (true, None) => SampleOutcome::Valid,
         })
     }
 
@@ -191,13 +191,13 @@ impl Sampler {
         };
         let content = Content::of_version(&version);
         match reader.hash(&content, &version.attributes).await? {
-            HashOutcome::Same { .. } => {
+            HashOutcome::Match { .. } => {
                 self.report.send_modify(|report| report.hashed += 1);
                 Ok(Vec::new())
             }
             HashOutcome::Other(problems) => Ok(problems),
             // The preceding read has already reported an unreadable blob.
-            HashOutcome::Unreadable(_) | HashOutcome::Nothing | HashOutcome::Encrypted => {
+            HashOutcome::Unreadable(_) | HashOutcome::NoHash | HashOutcome::Encrypted => {
                 Ok(Vec::new())
             }
         }
@@ -210,14 +210,17 @@ impl Sampler {
     ) -> Result<(), WorkError> {
         let (blob, stage) = (sample.blob, sample.stage);
         match outcome {
-            SampleOutcome::Good => self.report.send_modify(|report| report.good += 1),
+            SampleOutcome::Valid => self.report.send_modify(|report| report.good += 1),
             SampleOutcome::Deleted => self.report.send_modify(|report| report.gone += 1),
             SampleOutcome::Unreachable(reason) => {
                 tracing::debug!(%blob, stage, "can't read back a sampled write completely: {reason}");
                 self.report.send_modify(|report| report.unreached += 1);
             }
             SampleOutcome::Damaged(problems, debts) => {
-                let owners = self.metadata.audit_owners(blob, OWNERS).await?;
+                let owners = self
+                    .metadata
+                    .audit_owners(blob, MAX_REPORTED_OBJECTS)
+                    .await?;
                 let objects: Vec<String> = owners
                     .iter()
                     .map(|owner| {
@@ -274,7 +277,7 @@ impl Worker for Sampler {
         Ok(Progress::Busy)
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         Some(Queue::Samples)
     }
 
@@ -299,7 +302,7 @@ impl Worker for Sampler {
 /// Interval between polls for due samples.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of objects named in an error message.
-const OWNERS: usize = 3;
+const MAX_REPORTED_OBJECTS: usize = 3;
 
 #[cfg(test)]
 mod tests;

@@ -39,8 +39,8 @@ pub use self::intact::first_damage;
 pub use self::progress::{Phase, Progress, Watch};
 pub use self::record::Inconsistencies;
 pub use holdfast_model::verification::{
-    AffectedObject, Depth, DriveCheck, Finding, Findings, Invariant, KEPT, Looked, NotChecked,
-    Report,
+    AffectedObject, Depth, DriveCheck, ExaminedCounts, Finding, Findings, Invariant,
+    MAX_FINDINGS_KEPT, NotChecked, Report,
 };
 
 /// Why a verification has no result.
@@ -76,12 +76,12 @@ pub struct Verifier {
     /// the work is throttled.
     pub is_live: bool,
     /// Total time that a verification of a live store may wait to recheck suspected problems.
-    pub patience: Duration,
+    pub wait_budget: Duration,
 }
 
 impl Verifier {
     /// The default total wait for rechecks.
-    pub const PATIENCE: Duration = Duration::from_secs(60);
+    pub const DEFAULT_WAIT_BUDGET: Duration = Duration::from_secs(60);
 
     /// Verifies the entire store.
     ///
@@ -109,7 +109,7 @@ impl Verifier {
             stop,
             is_reconciled,
             report: Report::new(depth, self.clock.now_ms()),
-            patience: self.patience,
+            wait_budget: self.wait_budget,
             worked_since: Instant::now(),
             wrong_hashes: 0,
             record_error: None,
@@ -152,7 +152,7 @@ struct Run<'v> {
     /// operator has reconciled it with the drives.
     is_reconciled: bool,
     /// Remaining time that may be spent waiting for rechecks.
-    patience: Duration,
+    wait_budget: Duration,
     worked_since: Instant,
     /// Number of objects that were read completely and do not match their hashes.
     wrong_hashes: u64,
@@ -195,8 +195,13 @@ impl Run<'_> {
         if self.report.depth == Depth::Quick {
             return Ok(());
         }
-        for message in self.verifier.metadata.audit_database(ROWS).await? {
-            self.rows_finding(
+        for message in self
+            .verifier
+            .metadata
+            .audit_database(MAX_DATABASE_PROBLEMS)
+            .await?
+        {
+            self.add_row_finding(
                 Invariant::Rows,
                 format!("the database reports: {message}"),
                 None,
@@ -214,7 +219,7 @@ impl Run<'_> {
             );
         }
         let elsewhere = match self.report.depth {
-            Depth::Deep => self.confined_elsewhere().await?,
+            Depth::Deep => self.buckets_confined_elsewhere().await?,
             _ => HashSet::new(),
         };
         if !elsewhere.is_empty() {
@@ -236,14 +241,14 @@ impl Run<'_> {
                 self.report.looked.versions += 1;
                 let now_ms = self.verifier.clock.now_ms();
                 for (invariant, message) in versions::find_problems(version, now_ms) {
-                    self.rows_finding(invariant, message, Some(name(version)));
+                    self.add_row_finding(invariant, message, Some(name(version)));
                 }
                 let attributes: Option<Attributes> = match serde_json::from_str(&version.attributes)
                 {
                     Ok(attributes) => Some(attributes),
                     Err(error) => {
                         let message = format!("its attributes can't be read: {error}");
-                        self.rows_finding(Invariant::Rows, message, Some(name(version)));
+                        self.add_row_finding(Invariant::Rows, message, Some(name(version)));
                         None
                     }
                 };
@@ -257,13 +262,13 @@ impl Run<'_> {
                     self.hash(version, &attributes).await?;
                 }
                 self.watch.change(|progress| progress.done += done);
-                self.checkpoint().await?;
+                self.throttle_or_stop().await?;
             }
         }
     }
 
     /// Returns the buckets whose data may not be read in this region.
-    async fn confined_elsewhere(&self) -> Result<HashSet<BucketId>, VerifyError> {
+    async fn buckets_confined_elsewhere(&self) -> Result<HashSet<BucketId>, VerifyError> {
         let metadata = &self.verifier.metadata;
         let (mut found, mut after) = (HashSet::new(), None::<String>);
         loop {
@@ -292,12 +297,12 @@ impl Run<'_> {
         let hashed = reader.hash(&content, attributes).await?;
         let has_wrong_hash = matches!(hashed, HashOutcome::Other(_));
         let problems = match hashed {
-            HashOutcome::Same { bytes } => {
+            HashOutcome::Match { bytes } => {
                 self.report.looked.hashed += 1;
                 self.report.looked.hashed_bytes += bytes;
                 return Ok(());
             }
-            HashOutcome::Nothing => {
+            HashOutcome::NoHash => {
                 self.report.looked.unhashable += 1;
                 return Ok(());
             }
@@ -315,10 +320,10 @@ impl Run<'_> {
         self.wrong_hashes += u64::from(has_wrong_hash);
         if versions::is_locked(version, self.verifier.clock.now_ms()) {
             let message = format!("it is locked, and {}", problems.join("; "));
-            self.rows_finding(Invariant::I17, message, Some(name(version)));
+            self.add_row_finding(Invariant::I17, message, Some(name(version)));
         }
         for message in problems {
-            self.rows_finding(Invariant::I2, message, Some(name(version)));
+            self.add_row_finding(Invariant::I2, message, Some(name(version)));
         }
         Ok(())
     }
@@ -339,7 +344,7 @@ impl Run<'_> {
         }
     }
 
-    fn rows_finding(
+    fn add_row_finding(
         &mut self,
         invariant: Invariant,
         message: String,
@@ -370,19 +375,23 @@ impl Run<'_> {
 
     /// Returns a few of the objects that use a blob.
     async fn affected(&self, blob: BlobId) -> Result<Vec<AffectedObject>, VerifyError> {
-        let owners = self.verifier.metadata.audit_owners(blob, OWNERS).await?;
+        let owners = self
+            .verifier
+            .metadata
+            .audit_owners(blob, MAX_REPORTED_OBJECTS)
+            .await?;
         Ok(owners.iter().map(affected).collect())
     }
 
     /// Called between units of work. Fails if the verification was cancelled. On a live store,
     /// rests as long as it worked.
-    async fn checkpoint(&mut self) -> Result<(), VerifyError> {
+    async fn throttle_or_stop(&mut self) -> Result<(), VerifyError> {
         if self.stop.is_cancelled() {
             return Err(VerifyError::Stopped);
         }
         let worked = self.worked_since.elapsed();
         if self.verifier.is_live && worked >= WORK_SLICE {
-            tokio::time::sleep(worked.min(LONGEST_REST)).await;
+            tokio::time::sleep(worked.min(MAX_REST)).await;
             self.worked_since = Instant::now();
         }
         Ok(())
@@ -390,10 +399,10 @@ impl Run<'_> {
 
     /// Waits before a recheck, unless the total wait is used up. Returns whether it waited.
     async fn wait_for_recheck(&mut self, pause: Duration) -> bool {
-        let Some(left) = self.patience.checked_sub(pause) else {
+        let Some(left) = self.wait_budget.checked_sub(pause) else {
             return false;
         };
-        self.patience = left;
+        self.wait_budget = left;
         tokio::time::sleep(pause).await;
         true
     }
@@ -418,13 +427,13 @@ fn affected(owner: &OwnerName) -> AffectedObject {
 /// Versions per page.
 const VERSIONS_PER_PAGE: usize = 200;
 /// Maximum number of problems taken from the database's own integrity check.
-const ROWS: usize = 1000;
+const MAX_DATABASE_PROBLEMS: usize = 1000;
 /// Maximum number of objects named in a finding.
-const OWNERS: usize = 3;
+const MAX_REPORTED_OBJECTS: usize = 3;
 /// Time worked between two rests on a live store.
 const WORK_SLICE: Duration = Duration::from_millis(50);
 /// Maximum duration of one rest.
-const LONGEST_REST: Duration = Duration::from_millis(250);
+const MAX_REST: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests;

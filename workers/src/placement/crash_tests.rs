@@ -336,7 +336,7 @@ async fn whole(world: &World, blob: BlobId) -> BTreeSet<u8> {
     let mut whole = BTreeSet::new();
     for (drive, id) in location.fragments() {
         let check = world.blobs.check_fragment(&location, id.index, drive).await;
-        if check == FragmentCheck::Good {
+        if check == FragmentCheck::Valid {
             whole.insert(id.index.0);
         }
     }

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_erasure::Blobs;
 use holdfast_macros::boxed;
-use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord, PlacedOn};
+use holdfast_metadata::cluster::drives::{DriveDuty, DriveFragmentTotals, DriveRecord};
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
@@ -33,17 +33,17 @@ use crate::placement::moves::{Chunks, Mover, Outcome, Targets, chunk_bytes};
 use crate::placement::relocate::{MovePass, MovePlan, Planner, Relocator};
 use crate::placement::task_queue::TaskQueue;
 use crate::runner::status::StatusHandle;
-use crate::worker::{Advance, Progress, WorkError};
+use crate::worker::{Progress, ProgressCounts, WorkError};
 
 /// The progress of draining one drive.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Draining {
     /// The data left on the drive: the last complete count, minus the moves since.
-    pub left: PlacedOn,
+    pub left: DriveFragmentTotals,
     /// When the last complete count ended, or 0 if there was none.
     pub counted_ms: u64,
     /// The data on the drive at this process's first count.
-    pub first: PlacedOn,
+    pub first: DriveFragmentTotals,
     /// Why the remaining fragments can't be moved. Empty if nothing prevents it.
     pub obstacle: String,
     /// Number of placements that the last complete count could not read. Any of them may have a
@@ -135,7 +135,7 @@ pub struct DrainPlanner {
 }
 
 enum Pass {
-    Counting(Box<SetWalk>, BTreeMap<DriveId, PlacedOn>),
+    Counting(Box<SetWalk>, BTreeMap<DriveId, DriveFragmentTotals>),
     Moving(Box<MovePass>),
 }
 
@@ -273,7 +273,7 @@ impl DrainPlanner {
         &mut self,
         metadata: &Metadata,
         mut walk: SetWalk,
-        mut found: BTreeMap<DriveId, PlacedOn>,
+        mut found: BTreeMap<DriveId, DriveFragmentTotals>,
     ) -> Result<Progress, WorkError> {
         for set in metadata.next_sets(&mut walk).await? {
             let drives = set.sample.placement.drives.iter().flatten();
@@ -300,7 +300,11 @@ impl DrainPlanner {
         Ok(Progress::Busy)
     }
 
-    fn publish_count(&mut self, found: &BTreeMap<DriveId, PlacedOn>, unreadable_placements: u64) {
+    fn publish_count(
+        &mut self,
+        found: &BTreeMap<DriveId, DriveFragmentTotals>,
+        unreadable_placements: u64,
+    ) {
         let now_ms = self.clock.now_ms();
         self.handle.change(|all| {
             for drive in &self.drives {
@@ -322,7 +326,7 @@ impl DrainPlanner {
         });
     }
 
-    async fn move_some(
+    async fn move_batch(
         &mut self,
         task_queue: &mut TaskQueue,
         mut pass: Box<MovePass>,
@@ -426,7 +430,7 @@ impl Planner for DrainPlanner {
         }
         let progress = match self.pass.take() {
             Some(Pass::Counting(walk, found)) => self.count(metadata, *walk, found).await?,
-            Some(Pass::Moving(pass)) => self.move_some(task_queue, pass).await?,
+            Some(Pass::Moving(pass)) => self.move_batch(task_queue, pass).await?,
             None => {
                 (self.count_began, self.awaits_repair) = (Instant::now(), false);
                 self.drives_at_count = task_queue.mover.store.drives();
@@ -445,7 +449,7 @@ impl Planner for DrainPlanner {
         self.last_saved = None;
     }
 
-    fn idle_until(&self) -> Option<Queue> {
+    fn wakeup_queue(&self) -> Option<Queue> {
         self.drives.is_empty().then_some(Queue::LeavingDrives)
     }
 
@@ -500,11 +504,11 @@ impl Planner for DrainPlanner {
         )
     }
 
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         let all = self.handle.status();
         let total: u64 = all.values().map(|progress| progress.first.bytes).sum();
         let left: u64 = all.values().map(|progress| progress.left.bytes).sum();
-        (total > 0).then(|| Advance {
+        (total > 0).then(|| ProgressCounts {
             done: total.saturating_sub(left),
             total,
             unit: "bytes",

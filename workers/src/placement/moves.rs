@@ -24,7 +24,7 @@ use holdfast_erasure::Blobs;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::Debt;
 use holdfast_metadata::repair::{
-    BlobWithDebts, Reservation, ReserveTargets, SettleDebts, Settled, Settlement,
+    BlobWithDebts, RepairedFragment, Reservation, ReserveTargets, SettleDebts, Settlement,
 };
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{
@@ -43,7 +43,7 @@ pub(crate) use self::write::{check_new, read_back_result};
 /// A delayed delete could remove a fragment that another process has just written. So only the
 /// lease holder deletes. Drives also remember the lease generation of their writes, and refuse
 /// deletes from an earlier holder.
-pub const MOVING: &str = "moving";
+pub const MOVE_LEASE: &str = "moving";
 
 /// The *window*: the bytes that one task may have in flight. Drives on the network need a larger
 /// window to keep the links busy.
@@ -74,7 +74,7 @@ pub(crate) struct TaskOptions {
     /// The percentage of the time that a process works on such tasks. It rests for the remainder.
     pub(crate) pace_percent: u8,
     /// How long a rebuild pauses, as a multiple of the time that it worked. See
-    /// [`Blobs::yielding`].
+    /// [`Blobs::with_rest_factor`].
     pub(crate) rest_factor: u32,
 }
 
@@ -226,7 +226,7 @@ impl Mover {
         let drives = self.store.known_drives();
         let run = Run {
             metadata: &self.metadata,
-            blobs: blobs.yielding(task.style.rest_factor),
+            blobs: blobs.with_rest_factor(task.style.rest_factor),
             store: &self.store,
             states: drives.iter().map(|it| (it.id, it.state)).collect(),
             role,
@@ -241,14 +241,14 @@ impl Mover {
             run.in_window(job.len, run.plan(task.style.kind, job, placed))
         });
         let mut all: Vec<Option<JobState>> = join_all(plans).await;
-        let mut works: Vec<&mut JobState> = all.iter_mut().flatten().collect();
-        run.reserve(&mut works).await?;
-        let writes = works.iter_mut().map(|work| {
+        let mut job_states: Vec<&mut JobState> = all.iter_mut().flatten().collect();
+        run.reserve(&mut job_states).await?;
+        let writes = job_states.iter_mut().map(|work| {
             let len = work.placed.blob.len;
             run.in_window(len, run.write(work))
         });
         join_all(writes).await;
-        run.settle(&mut works).await?;
+        run.commit_placements(&mut job_states).await?;
         let stale = || Outcome {
             is_stale: true,
             ..Outcome::default()
@@ -266,16 +266,17 @@ impl Run<'_> {
     }
 
     /// Records the new drives before anything is written there, and drops the steps that are refused.
-    async fn reserve(&self, works: &mut [&mut JobState]) -> Result<(), MetadataError> {
-        let mut works: Vec<&mut JobState> = works.iter_mut().map(|it| &mut **it).collect();
-        works.retain(|work| work.steps.iter().any(Step::changes_drive));
-        if works.is_empty() {
+    async fn reserve(&self, job_states: &mut [&mut JobState]) -> Result<(), MetadataError> {
+        let mut job_states: Vec<&mut JobState> =
+            job_states.iter_mut().map(|it| &mut **it).collect();
+        job_states.retain(|work| work.steps.iter().any(Step::changes_drive));
+        if job_states.is_empty() {
             return Ok(());
         }
-        let requests = works.iter().map(|work| work.reservation()).collect();
+        let requests = job_states.iter().map(|work| work.reservation()).collect();
         let results = self.metadata.reserve_all(requests).await?;
-        for (work, result) in works.into_iter().zip(results) {
-            let Reservation::Made(accepted) = result else {
+        for (work, result) in job_states.into_iter().zip(results) {
+            let Reservation::Applied(accepted) = result else {
                 work.steps.clear();
                 work.outcome = Outcome::default();
                 work.outcome.is_stale = true;
@@ -298,14 +299,18 @@ impl Run<'_> {
     }
 
     /// Puts the durable fragments into their placements, and reports the damage that was found.
-    async fn settle(&self, works: &mut [&mut JobState]) -> Result<(), MetadataError> {
-        let debts: Vec<Debt> = works.iter().flat_map(|it| it.debts.clone()).collect();
-        let mut works: Vec<&mut JobState> = works.iter_mut().map(|it| &mut **it).collect();
-        works.retain(|work| !work.steps.is_empty());
-        if !works.is_empty() {
-            let requests = works.iter().map(|work| work.settlement()).collect();
+    async fn commit_placements(
+        &self,
+        job_states: &mut [&mut JobState],
+    ) -> Result<(), MetadataError> {
+        let debts: Vec<Debt> = job_states.iter().flat_map(|it| it.debts.clone()).collect();
+        let mut job_states: Vec<&mut JobState> =
+            job_states.iter_mut().map(|it| &mut **it).collect();
+        job_states.retain(|work| !work.steps.is_empty());
+        if !job_states.is_empty() {
+            let requests = job_states.iter().map(|work| work.settlement()).collect();
             let results = self.metadata.settle_all(requests).await?;
-            for (work, result) in works.into_iter().zip(results) {
+            for (work, result) in job_states.into_iter().zip(results) {
                 work.count(result);
             }
         }
@@ -336,7 +341,7 @@ impl JobState {
 
     fn settlement(&self) -> SettleDebts {
         let location = &self.placed.blob;
-        let settled = self.steps.iter().map(|step| Settled {
+        let settled = self.steps.iter().map(|step| RepairedFragment {
             index: step.index,
             from: step.from,
             to: step.to,
@@ -350,7 +355,7 @@ impl JobState {
     }
 
     fn count(&mut self, settlement: Settlement) {
-        let Settlement::Made(accepted) = settlement else {
+        let Settlement::Applied(accepted) = settlement else {
             self.outcome.is_stale = true;
             return;
         };

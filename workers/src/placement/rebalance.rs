@@ -25,11 +25,11 @@ use crate::placement::moves::{Chunks, Mover, Targets, is_large_cluster};
 use crate::placement::relocate::{MovePass, MovePlan, Planner, Relocator};
 use crate::placement::task_queue::TaskQueue;
 use crate::runner::status::StatusHandle;
-use crate::worker::{Advance, Progress, WorkError};
+use crate::worker::{Progress, ProgressCounts, WorkError};
 
 /// The status of rebalancing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Rebalancing {
+pub struct RebalanceStatus {
     /// Bytes to move according to the last count: the total by which drives are below their share.
     pub wanted_bytes: u64,
     /// Bytes that were moved since that count.
@@ -41,7 +41,7 @@ pub struct Rebalancing {
 }
 
 /// A live view of the rebalancing. Cheap to clone.
-pub type RebalanceHandle = StatusHandle<Rebalancing>;
+pub type RebalanceHandle = StatusHandle<RebalanceStatus>;
 
 /// The worker that rebalances.
 pub type Rebalancer = Relocator<RebalancePlanner>;
@@ -71,7 +71,7 @@ struct DriveList {
 enum Pass {
     Begin,
     Counting(Box<Counting>),
-    Moving(Box<MovePass>, Box<Decisions>),
+    Moving(Box<MovePass>, Box<ChunkedPlan>),
 }
 
 struct Counting {
@@ -84,13 +84,13 @@ struct Counting {
 
 /// The plan's moves. They are decided for a *chunk* at a time: a run of blobs of one set that move
 /// together.
-struct Decisions {
+struct ChunkedPlan {
     plan: BalancePlan,
     /// Bytes of a chunk on each of its drives. With 0, each blob is decided separately.
     chunk_bytes: u64,
 }
 
-impl MovePlan for Decisions {
+impl MovePlan for ChunkedPlan {
     /// Returns whether the set's blobs must be read. A set that fits into one chunk moves as a
     /// whole or not at all, which is decided here. A larger set is always read.
     fn needs_blobs_of(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool {
@@ -157,7 +157,7 @@ impl Rebalancer {
             handle: handle.clone(),
             drives: DriveList::default(),
             pass: Pass::Begin,
-            rest: REST,
+            rest: RECOUNT_INTERVAL,
         };
         let mover = Mover::new(metadata, blobs, store);
         (planner.into_worker(mover), handle)
@@ -166,7 +166,7 @@ impl Rebalancer {
 
 impl RebalancePlanner {
     /// Returns whether all drives are readable and not draining, and no repair is pending.
-    fn is_settled(&self) -> bool {
+    fn can_rebalance(&self) -> bool {
         let status = self.repair.status();
         let mut backlog = status.by_spares.values();
         self.drives.all_have_shares && backlog.all(|backlog| backlog.fragments == 0)
@@ -188,14 +188,14 @@ impl RebalancePlanner {
             return Ok(Progress::Busy);
         }
         let (usage, blobs, bytes) = (counting.usage, counting.blobs, counting.bytes);
-        if blobs >= FEW_BLOBS && usage.waits_for_spread() {
-            self.rest = REST_FOR_SPREAD;
+        if blobs >= MIN_BLOBS_TO_AWAIT_SPREAD && usage.waits_for_spread() {
+            self.rest = PAUSE_FOR_SPREAD;
             return Ok(Progress::Idle);
         }
         self.rest = if usage.waiting_bytes() > 0 {
-            REST_FOR_SPREAD
+            PAUSE_FOR_SPREAD
         } else {
-            REST
+            RECOUNT_INTERVAL
         };
         let plan = usage.plan(self.least_bytes);
         let wanted_bytes = plan.wanted_bytes();
@@ -211,16 +211,16 @@ impl RebalancePlanner {
             true => bytes / self.drives.list.len() as u64 / CHUNKS_PER_DRIVE,
             false => 0,
         };
-        let decisions = Box::new(Decisions { plan, chunk_bytes });
+        let decisions = Box::new(ChunkedPlan { plan, chunk_bytes });
         self.pass = Pass::Moving(Box::new(MovePass::new(SetFilter::All)), decisions);
         Ok(Progress::Busy)
     }
 
-    async fn move_some(
+    async fn move_batch(
         &mut self,
         task_queue: &mut TaskQueue,
         mut pass: Box<MovePass>,
-        mut decisions: Box<Decisions>,
+        mut decisions: Box<ChunkedPlan>,
     ) -> Result<Progress, WorkError> {
         for mut outcome in pass.step(task_queue, &mut *decisions).await? {
             self.handle.change(|status| {
@@ -260,7 +260,7 @@ impl Planner for RebalancePlanner {
     async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError> {
         let have_drives_changed = self.drives.refresh(&*task_queue.mover.store);
         let pass = std::mem::replace(&mut self.pass, Pass::Begin);
-        if !self.is_settled() {
+        if !self.can_rebalance() {
             // Keep the position, because a large store often has pending repairs for a while.
             if !have_drives_changed {
                 self.pass = pass;
@@ -272,7 +272,7 @@ impl Planner for RebalancePlanner {
                 self.count(task_queue, counting).await
             }
             Pass::Moving(pass, plan) if !have_drives_changed => {
-                self.move_some(task_queue, pass, plan).await
+                self.move_batch(task_queue, pass, plan).await
             }
             _ => {
                 task_queue.drop_queued();
@@ -295,10 +295,10 @@ impl Planner for RebalancePlanner {
     /// Waits until the set of drives changes, the pending repairs are done, or the pause ends.
     async fn wait(&mut self, mover: &Mover) {
         let until = tokio::time::Instant::now() + self.rest;
-        let was_settled = self.is_settled();
+        let was_settled = self.can_rebalance();
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if self.drives.refresh(&*mover.store) || (!was_settled && self.is_settled()) {
+            if self.drives.refresh(&*mover.store) || (!was_settled && self.can_rebalance()) {
                 return;
             }
         }
@@ -317,9 +317,9 @@ impl Planner for RebalancePlanner {
         }
     }
 
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         let status = self.handle.status();
-        (status.wanted_bytes > 0).then(|| Advance {
+        (status.wanted_bytes > 0).then(|| ProgressCounts {
             done: status.moved_bytes.min(status.wanted_bytes),
             total: status.wanted_bytes,
             unit: "bytes",
@@ -332,16 +332,16 @@ impl Planner for RebalancePlanner {
 const CHUNKS_PER_DRIVE: u64 = 50;
 /// Rebalancing waits for the worker `spread` if many blobs are in too few zones or nodes. With
 /// fewer blobs than this, their fraction says too little, and it does not wait.
-const FEW_BLOBS: u64 = 500;
+const MIN_BLOBS_TO_AWAIT_SPREAD: u64 = 500;
 /// A pass is repeated at once only if it moved at least a tenth of the wanted bytes.
 const MIN_PROGRESS_DIVISOR: u64 = 10;
 /// Interval between checks for new drives and finished repairs.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between two counts if nothing changes.
-const REST: Duration = Duration::from_secs(24 * 3600);
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The pause while the worker `spread` has fragments to move, because its moves may leave the
 /// drives uneven.
-const REST_FOR_SPREAD: Duration = Duration::from_secs(3600);
+const PAUSE_FOR_SPREAD: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
 mod tests;

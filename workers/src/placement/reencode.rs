@@ -35,7 +35,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Region, Scheme};
 use uuid::Uuid;
 
-use crate::worker::{Advance, Progress, WorkError, Worker};
+use crate::worker::{Progress, ProgressCounts, WorkError, Worker};
 
 mod checks;
 mod reencode_blob;
@@ -106,8 +106,8 @@ impl Reencoder {
             if !jobs.iter().any(|job| job.state == JobState::Running) {
                 return Ok(false);
             }
-            let taken = self.metadata.take_reencode(self.holder, LEASE_MS).await?;
-            let Some(job) = taken else {
+            let batched_blobs = self.metadata.claim_reencode(self.holder, LEASE_MS).await?;
+            let Some(job) = batched_blobs else {
                 return Ok(false);
             };
             self.active = Some(ActiveJob {
@@ -203,12 +203,12 @@ impl Reencoder {
                 count(progress, &targets, page);
                 Ok(Step::Continue)
             }
-            Stage::Moving => self.move_some(active, &targets, page).await,
+            Stage::Moving => self.move_batch(active, &targets, page).await,
         }
     }
 
     /// Moves the first blobs of a page that need it, a few at once, and skips the others.
-    async fn move_some(
+    async fn move_batch(
         &self,
         active: &mut ActiveJob,
         targets: &JobTargets,
@@ -228,7 +228,7 @@ impl Reencoder {
                     self.handle.moved(visited.blob.len, stored_bytes);
                 }
                 Outcome::Skipped => {}
-                Outcome::Blocked(_) if *attempts >= ATTEMPTS => {
+                Outcome::Blocked(_) if *attempts >= MAX_BLOCKED_ATTEMPTS => {
                     failed.push((visited, "too many attempts failed".to_owned()));
                 }
                 Outcome::Blocked(reason) => blocked = Some(reason),
@@ -334,7 +334,7 @@ impl Worker for Reencoder {
         self.handle.set_pending_checks(0);
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         (self.is_scan_done && self.handle.status().pending_checks == 0).then_some(Queue::Reencodes)
     }
 
@@ -376,17 +376,17 @@ impl Worker for Reencoder {
         None
     }
 
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         let progress = &self.active.as_ref()?.job.progress;
-        (progress.stage == Stage::Moving).then(|| Advance {
+        (progress.stage == Stage::Moving).then(|| ProgressCounts {
             done: progress.settled.bytes,
             total: progress.planned_in_all().bytes,
             unit: "bytes",
         })
     }
 
-    fn longest_rest(&self) -> Duration {
-        LONGEST_REST
+    fn max_rest(&self) -> Duration {
+        MAX_REST
     }
 }
 
@@ -419,11 +419,11 @@ impl Batch {
             settled: Vec::new(),
             cursor: None,
         };
-        let mut taken = HashSet::new();
+        let mut batched_blobs = HashSet::new();
         let mut bytes = 0;
         for visited in page {
             let planned = targets.of(&visited);
-            let is_new = planned.is_some() && !taken.contains(&visited.blob.blob);
+            let is_new = planned.is_some() && !batched_blobs.contains(&visited.blob.blob);
             let is_full = batch.moves.len() >= STEP_BLOBS || bytes >= STEP_BYTES;
             if is_new && is_full {
                 break;
@@ -436,7 +436,7 @@ impl Batch {
             if let Some(target) = planned
                 && is_new
             {
-                taken.insert(visited.blob.blob);
+                batched_blobs.insert(visited.blob.blob);
                 bytes += visited.blob.len;
                 batch.moves.push(PlannedMove {
                     met: visited,
@@ -488,7 +488,7 @@ const CONCURRENT_MOVES: usize = 4;
 const MAX_ERRORS: usize = 20;
 /// Number of attempts while drives or memory are lacking, before a blob counts as failed. Each is
 /// followed by a pause of up to a minute.
-const ATTEMPTS: u32 = 60;
+const MAX_BLOCKED_ATTEMPTS: u32 = 60;
 /// The same limit for an unreadable blob, which may have moved while it was being read.
 const UNREADABLE_ATTEMPTS: u32 = 2;
 /// Duration of a job's lease, which is how long a dead worker blocks its job.
@@ -497,7 +497,7 @@ const LEASE_MS: u64 = 10_000;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Maximum pause after a step. It is long because a step may take seconds, and throttling needs a
 /// pause in proportion.
-const LONGEST_REST: Duration = Duration::from_secs(10);
+const MAX_REST: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests;

@@ -12,13 +12,13 @@ use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobLocation;
 
-use crate::placement::moves::{Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, Targets};
+use crate::placement::moves::{Chunks, Job, Kind, MOVE_LEASE, Mover, Outcome, Selection, Targets};
 use crate::placement::task_queue::{PAGES_PER_STEP, TaskQueue};
-use crate::worker::{Advance, Progress, WorkError, Worker};
+use crate::worker::{Progress, ProgressCounts, WorkError, Worker};
 
 /// Maximum pause after a step. It is long because a step with large fragments takes seconds, and
 /// throttling needs a pause in proportion.
-const LONGEST_REST: Duration = Duration::from_secs(10);
+const MAX_REST: Duration = Duration::from_secs(10);
 
 /// Moves fragments between the drives of a region, as `P` plans.
 pub struct Relocator<P> {
@@ -35,9 +35,9 @@ pub(crate) trait Planner: Sized + Send + 'static {
     async fn wait(&mut self, mover: &Mover);
     fn lease_lost(&mut self);
     fn doing(&self) -> String;
-    fn advance(&self) -> Option<Advance>;
+    fn advance(&self) -> Option<ProgressCounts>;
 
-    fn idle_until(&self) -> Option<Queue> {
+    fn wakeup_queue(&self) -> Option<Queue> {
         None
     }
 
@@ -56,7 +56,7 @@ impl<P: Planner> Worker for Relocator<P> {
     }
 
     fn lease(&self) -> &'static str {
-        MOVING
+        MOVE_LEASE
     }
 
     fn is_regional(&self) -> bool {
@@ -76,8 +76,8 @@ impl<P: Planner> Worker for Relocator<P> {
         self.task_queue.style.pace_percent = percent;
     }
 
-    fn longest_rest(&self) -> Duration {
-        LONGEST_REST
+    fn max_rest(&self) -> Duration {
+        MAX_REST
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
@@ -88,15 +88,15 @@ impl<P: Planner> Worker for Relocator<P> {
         self.planner.wait(&self.task_queue.mover).await;
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
-        self.planner.idle_until()
+    fn wakeup_queue(&mut self) -> Option<Queue> {
+        self.planner.wakeup_queue()
     }
 
     fn doing(&self) -> String {
         self.planner.doing()
     }
 
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         self.planner.advance()
     }
 }

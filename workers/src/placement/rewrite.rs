@@ -20,7 +20,7 @@ pub(crate) type Drives = [Option<DriveId>];
 pub(crate) type Debts = Vec<(FragmentIndex, Option<DriveId>)>;
 
 /// How a rewrite ended, unless its write failed.
-pub(crate) enum End {
+pub(crate) enum RewriteResult {
     NotReserved,
     NotCommitted,
     Committed { stored_bytes: u64 },
@@ -38,7 +38,7 @@ pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
     /// Releases the reservation of a generation that will not be committed.
     async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()>;
     /// Converts the end of the rewrite to the implementor's result.
-    async fn outcome(&self, blob: &B, end: End) -> Result<O>;
+    async fn outcome(&self, blob: &B, end: RewriteResult) -> Result<O>;
 
     /// Runs all steps in order.
     async fn rewrite(&self, blob: &B, mut spec: PutSpec, drives: &Drives) -> Result<O> {
@@ -46,7 +46,7 @@ pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
             .filter_map(|(index, drive)| Some((index, (*drive)?)))
             .collect();
         let BeginOutcome::Generation(generation) = self.reserve(blob, targets).await? else {
-            return self.outcome(blob, End::NotReserved).await;
+            return self.outcome(blob, RewriteResult::NotReserved).await;
         };
         spec.generation = generation;
         let id = spec.blob;
@@ -62,10 +62,12 @@ pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
         let written = to.drives.iter().flatten().count() as u64;
         let stored_bytes = written * to.layout.fragment_len(receipt.len);
         let debts = Vec::from_iter(receipt.debts.iter().map(|it| (it.index, it.drive)));
-        if let SwitchOutcome::Made = self.commit(blob, to, debts).await? {
-            return self.outcome(blob, End::Committed { stored_bytes }).await;
+        if let SwitchOutcome::Applied = self.commit(blob, to, debts).await? {
+            return self
+                .outcome(blob, RewriteResult::Committed { stored_bytes })
+                .await;
         }
         self.abandon(receipt.blob, generation).await?;
-        self.outcome(blob, End::NotCommitted).await
+        self.outcome(blob, RewriteResult::NotCommitted).await
     }
 }

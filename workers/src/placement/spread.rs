@@ -22,11 +22,11 @@ use crate::placement::moves::{Chunks, Mover, Targets, chunk_bytes};
 use crate::placement::relocate::{MovePass, MovePlan, Planner, Relocator};
 use crate::placement::task_queue::TaskQueue;
 use crate::runner::status::StatusHandle;
-use crate::worker::{Advance, Progress, WorkError};
+use crate::worker::{Progress, ProgressCounts, WorkError};
 
 /// Spreading statistics since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Spreading {
+pub struct SpreadStats {
     /// Number of fragments moved.
     pub moved_fragments: u64,
     /// Total size of the moved fragments, in bytes.
@@ -34,7 +34,7 @@ pub struct Spreading {
 }
 
 /// A live view of the spreading statistics. Cheap to clone.
-pub type SpreadHandle = StatusHandle<Spreading>;
+pub type SpreadHandle = StatusHandle<SpreadStats>;
 
 /// The `spread` worker.
 pub type Spreader = Relocator<SpreadPlanner>;
@@ -122,7 +122,7 @@ impl SpreadPlanner {
             self.repair.debts_changed();
         }
         self.backoff = match pass.moved_bytes {
-            0 => (self.backoff * 2).clamp(SETTLE_DELAY, MAX_BACKOFF),
+            0 => (self.backoff * 2).clamp(START_DELAY, MAX_BACKOFF),
             _ => Duration::ZERO,
         };
         self.obstacle = pass.obstacle;
@@ -180,7 +180,7 @@ impl Planner for SpreadPlanner {
             // The census has stopped.
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(SETTLE_DELAY).await;
+        tokio::time::sleep(START_DELAY).await;
     }
 
     fn doing(&self) -> String {
@@ -198,8 +198,8 @@ impl Planner for SpreadPlanner {
         text
     }
 
-    fn advance(&self) -> Option<Advance> {
-        self.pass.as_ref().map(|pass| Advance {
+    fn advance(&self) -> Option<ProgressCounts> {
+        self.pass.as_ref().map(|pass| ProgressCounts {
             done: pass.finished_jobs,
             total: self.movable_blobs.max(pass.finished_jobs),
             unit: "blobs",
@@ -209,7 +209,7 @@ impl Planner for SpreadPlanner {
 
 /// Delay between a count and the first move. A zone's drives come back one by one, and fragments
 /// moved to the first would have to move again.
-const SETTLE_DELAY: Duration = Duration::from_secs(10);
+const START_DELAY: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 #[cfg(test)]

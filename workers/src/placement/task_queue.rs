@@ -75,7 +75,7 @@ impl TaskQueue {
     /// Returns whether the caller should plan more jobs. It should not while helpers give back more
     /// jobs than this process can run.
     pub(crate) fn wants_jobs(&self) -> bool {
-        let wanted = self.task_len * (1 + self.wanted_waiting());
+        let wanted = self.task_len * (1 + self.wanted_posted_tasks());
         self.queue.len() < wanted && self.returned.len() < wanted
     }
 
@@ -146,7 +146,7 @@ impl TaskQueue {
 
     /// Returns how many tasks to keep posted: enough that no helper idles while this process runs
     /// its own task, plus one for a new helper.
-    fn wanted_waiting(&self) -> usize {
+    fn wanted_posted_tasks(&self) -> usize {
         let is_leased = matches!(self.mover.metadata.term(), Ok(Some(_)));
         match self.is_shared && is_leased {
             true => (2 * self.claimed_tasks + 1).min(MAX_WAITING),
@@ -185,7 +185,7 @@ impl TaskQueue {
 
     async fn post(&mut self, waiting: usize) -> Result<(), MetadataError> {
         let mut tasks = Vec::new();
-        while waiting + tasks.len() < self.wanted_waiting() && !self.queue.is_empty() {
+        while waiting + tasks.len() < self.wanted_posted_tasks() && !self.queue.is_empty() {
             let (style, jobs) = (self.style, next_task(&mut self.queue, self.task_len));
             tasks.push(Task { style, jobs });
         }

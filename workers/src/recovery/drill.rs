@@ -178,7 +178,7 @@ impl Worker for DrillWorker {
         sleep(Duration::from_secs(if is_resting { 60 } else { 1 })).await;
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         self.running.is_none().then_some(Queue::Drills)
     }
 
@@ -188,11 +188,11 @@ impl Worker for DrillWorker {
             .map_or_else(|| self.doing.to_owned(), Drill::doing)
     }
 
-    fn usual_pace(&self) -> u8 {
+    fn default_pace(&self) -> u8 {
         25
     }
 
-    fn longest_rest(&self) -> Duration {
+    fn max_rest(&self) -> Duration {
         Duration::from_secs(2)
     }
 }

@@ -19,7 +19,7 @@ use holdfast_metadata::recovery::row_journal::{RegionJournal, Survey};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{DriveId, FragmentStore, JournalStore};
 
-use self::holders::{is_enough, may_hold};
+use self::holders::{can_store_journal, has_enough_copies};
 pub use self::maintenance::JournalMaintenance;
 pub use self::writer::JournalWriter;
 
@@ -45,14 +45,17 @@ impl JournalDrives {
         loop {
             let drives = self.drives.drives();
             let survey = self.survey().await;
-            let staying =
-                Vec::from_iter(drives.iter().filter(|it| it.id != leaving && may_hold(it)));
-            let is_left = |holders: &&Vec<DriveId>| {
+            let staying = Vec::from_iter(
+                drives
+                    .iter()
+                    .filter(|it| it.id != leaving && can_store_journal(it)),
+            );
+            let needs_copy = |holders: &&Vec<DriveId>| {
                 let others = staying
                     .iter()
                     .copied()
                     .filter(|it| holders.contains(&it.id));
-                holders.contains(&leaving) && !is_enough(&Vec::from_iter(others), &drives)
+                holders.contains(&leaving) && !has_enough_copies(&Vec::from_iter(others), &drives)
             };
             // If all drives of a region are being removed, its journal is given up too, so no file
             // is needed.
@@ -61,7 +64,10 @@ impl JournalDrives {
                 .into_iter()
                 .filter(|_| !staying.is_empty())
                 .flat_map(|it| it.files);
-            let left = needed.map(|it| &survey.files[&it]).filter(is_left).count();
+            let left = needed
+                .map(|it| &survey.files[&it])
+                .filter(needs_copy)
+                .count();
             if left == 0 || Instant::now() > end {
                 return left;
             }

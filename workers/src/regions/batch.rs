@@ -22,7 +22,7 @@ const MAX_BATCH: usize = 512;
 const MAX_READ: usize = 64;
 /// Maximum concurrent transactions of each kind.
 const BATCHES_AT_ONCE: usize = 3;
-const SINGLES_AT_ONCE: usize = 8;
+const MAX_UNBATCHED_COMMANDS: usize = 8;
 
 type Outcome<T> = Result<T, MetadataError>;
 
@@ -30,7 +30,7 @@ type Outcome<T> = Result<T, MetadataError>;
 pub(super) struct Batches {
     pub(super) begins: Batcher<BeginCopy, BeginOutcome>,
     pub(super) settles: Batcher<SettleCopy, SwitchOutcome>,
-    singles: Semaphore,
+    unbatched_permits: Semaphore,
 }
 
 impl Default for Batches {
@@ -38,7 +38,7 @@ impl Default for Batches {
         Self {
             begins: Batcher::new(),
             settles: Batcher::new(),
-            singles: Semaphore::new(SINGLES_AT_ONCE),
+            unbatched_permits: Semaphore::new(MAX_UNBATCHED_COMMANDS),
         }
     }
 }
@@ -66,7 +66,7 @@ impl Batches {
 
     /// Runs an infrequent command without batching, with limited concurrency.
     pub(super) async fn single<T>(&self, command: impl Future<Output = T>) -> T {
-        let _permit = self.singles.acquire().await;
+        let _permit = self.unbatched_permits.acquire().await;
         command.await
     }
 }

@@ -32,7 +32,7 @@ use super::source::{Source, unreachable_message};
 use super::throttle::Throttles;
 use crate::placement::moves::{Role, Targets};
 use crate::placement::reencode::target::{Policies, scheme_of};
-use crate::placement::rewrite::{Debts, Drives, End, Result, Rewrite};
+use crate::placement::rewrite::{Debts, Drives, Result, Rewrite, RewriteResult};
 
 /// Interval between renewals of a copy's reservation of its target drives. A reservation lasts at
 /// least an hour.
@@ -100,11 +100,11 @@ impl Shared {
         metadata: &Metadata,
         blobs: &Blobs,
         lane: &Arc<Lane>,
-        turn: CopyPriority,
+        priority: CopyPriority,
         len: u64,
-    ) -> Copying {
+    ) -> BlobCopy {
         let round_trip = lane.source().map(|from| blobs.round_trip(from));
-        Copying {
+        BlobCopy {
             metadata: metadata.clone(),
             leased: self.leased.subscribe(),
             pause: self.pause.clone(),
@@ -112,15 +112,15 @@ impl Shared {
             policies: Arc::clone(&self.policies),
             batches: Arc::clone(&self.batches),
             throttles: Arc::clone(&self.throttles),
-            slot: lane.admit(turn, len, round_trip.unwrap_or_default()),
-            turn,
+            slot: lane.admit(priority, len, round_trip.unwrap_or_default()),
+            priority,
             role: Role::Holder,
             failures: 0,
         }
     }
 }
 
-pub(super) struct Copying {
+pub(super) struct BlobCopy {
     pub(super) metadata: Metadata,
     /// The metadata handle for the lease's current term, which may be later than that of
     /// `metadata`.
@@ -131,16 +131,16 @@ pub(super) struct Copying {
     pub(super) batches: Arc<Batches>,
     pub(super) throttles: Arc<Throttles>,
     pub(super) slot: Slot,
-    pub(super) turn: CopyPriority,
+    pub(super) priority: CopyPriority,
     pub(super) role: Role,
     /// Number of earlier attempts that were discarded.
     pub(super) failures: u32,
 }
 
-impl Copying {
+impl BlobCopy {
     pub(super) async fn run(&self, pending_copy: &QueuedCopy) -> Result<Copied> {
         if !pending_copy.is_needed {
-            return self.forget(pending_copy).await;
+            return self.cancel_copy(pending_copy).await;
         }
         let region = self.metadata.region();
         let policy = self.policies.named(&pending_copy.policy);
@@ -149,11 +149,11 @@ impl Copying {
             _ => policy.names(region) || pending_copy.is_named_by_bucket,
         };
         let Some(policy) = policy.filter(names_region) else {
-            return self.forget(pending_copy).await;
+            return self.cancel_copy(pending_copy).await;
         };
         let locations = &pending_copy.places;
         if locations.is_empty() || locations.iter().any(|it| it.placement.region == *region) {
-            return self.forget(pending_copy).await;
+            return self.cancel_copy(pending_copy).await;
         }
         if *self.slot.lane() == LaneId::NoSource
             || LaneId::of(pending_copy, &self.blobs) == LaneId::NoSource
@@ -183,7 +183,7 @@ impl Copying {
     }
 
     /// Removes a pending copy that is no longer needed.
-    async fn forget(&self, pending_copy: &QueuedCopy) -> Result<Copied> {
+    async fn cancel_copy(&self, pending_copy: &QueuedCopy) -> Result<Copied> {
         self.batches
             .single(self.fenced().cancel_pending_copy(pending_copy.blob))
             .await?;
@@ -230,14 +230,14 @@ impl Copying {
         spec: PutSpec,
         drives: &Drives,
     ) -> Result<Receipt, Copied> {
-        if !self.pause.ends_in_time().await {
+        if !self.pause.wait_for_resume().await {
             return Err(Copied::Suspended);
         }
         source.prefetch().await;
         tokio::select! {
             biased;
             () = source.await_permit() => {}
-            () = self.lane_changes(pending_copy) => return Err(Copied::Failed("its nearest source has changed".to_owned())),
+            () = self.wait_for_lane_change(pending_copy) => return Err(Copied::Failed("its nearest source has changed".to_owned())),
         }
         // Boxed, so that the thousands of waiting copies stay small.
         let reason = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
@@ -254,7 +254,7 @@ impl Copying {
 
     /// Returns once the blob belongs in another lane, so that it does not stay queued behind copies
     /// from an offline region.
-    async fn lane_changes(&self, pending_copy: &QueuedCopy) {
+    async fn wait_for_lane_change(&self, pending_copy: &QueuedCopy) {
         while LaneId::of(pending_copy, &self.blobs) == *self.slot.lane() {
             sleep(CHECK_EVERY).await;
         }
@@ -284,7 +284,7 @@ impl Copying {
 
 /// One attempt to copy a blob.
 struct Attempt<'c> {
-    copying: &'c Copying,
+    copying: &'c BlobCopy,
     /// The source is kept here until `write` takes it. It is then dropped with the write, which
     /// releases its transfer permit before the copy is committed.
     source: Mutex<Option<Source<'c>>>,
@@ -348,11 +348,11 @@ impl Rewrite<QueuedCopy, Copied> for Attempt<'_> {
             .await
     }
 
-    async fn outcome(&self, copy: &QueuedCopy, end: End) -> Result<Copied> {
+    async fn outcome(&self, copy: &QueuedCopy, end: RewriteResult) -> Result<Copied> {
         Ok(match end {
-            End::Committed { .. } => Copied::Complete { bytes: copy.len },
-            End::NotReserved => Copied::NotNeeded,
-            End::NotCommitted => Copied::Discarded(
+            RewriteResult::Committed { .. } => Copied::Complete { bytes: copy.len },
+            RewriteResult::NotReserved => Copied::NotNeeded,
+            RewriteResult::NotCommitted => Copied::Discarded(
                 "the blob was deleted, a target drive was removed, or the new fragments were \
                  discarded meanwhile"
                     .to_owned(),

@@ -240,16 +240,16 @@ async fn confirm_full_copies(
     let mut results = stream::iter(victims)
         .map(check)
         .buffer_unordered(CONFIRMED_AT_ONCE);
-    let (mut holders, mut kept) = (BTreeMap::new(), BTreeMap::new());
+    let (mut holders, mut spared) = (BTreeMap::new(), BTreeMap::new());
     while let Some((victim, is_complete)) = results.next().await {
         let blob = victim.full_copy.blob;
         if is_complete {
             holders.insert(blob, victim.full_copy.placement.region);
         } else {
-            kept.insert(blob, metadata.now_ms());
+            spared.insert(blob, metadata.now_ms());
         }
     }
-    metadata.record_copy_reads(kept).await?;
+    metadata.record_copy_reads(spared).await?;
     Ok(holders)
 }
 
@@ -269,7 +269,7 @@ async fn evictable(
     let page_end_ms = page.get(BATCH_LEN - 1).map(|last| last.read_ms);
     let (mut victims, mut later_reads) = (Vec::new(), BTreeMap::new());
     for copy in page {
-        let holder = copy.full_copies.iter().find(|it| blobs.is_in_reach(it));
+        let holder = copy.full_copies.iter().find(|it| blobs.is_reachable(it));
         let read_ms = match holder {
             // This copy can't be evicted, so mark it as just read. Such copies would otherwise stay
             // the coldest and fill every page.

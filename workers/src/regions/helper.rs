@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::copy_blob::{Copied, Copying, Shared};
+use super::copy_blob::{BlobCopy, Copied, Shared};
 use super::lane::{Lane, LaneId};
 use super::offers::{Jobs, POLL};
 use super::{CopyStats, PAUSE};
@@ -82,14 +82,14 @@ impl CopyHelper {
         // holder runs it.
         let jobs: Jobs = serde_json::from_str(&task.jobs).unwrap_or_default();
         let mut copies = Vec::new();
-        for (turn, pending_copy) in jobs {
+        for (priority, pending_copy) in jobs {
             let lane = self.lanes.entry(LaneId::of(&pending_copy, &self.blobs));
             let lane = lane.or_insert_with_key(|id| Lane::new(id.clone()));
-            let copying = Copying {
+            let copying = BlobCopy {
                 role: Role::Helper,
                 ..self
                     .shared
-                    .admit(&term, &self.blobs, lane, turn, pending_copy.len)
+                    .admit(&term, &self.blobs, lane, priority, pending_copy.len)
             };
             copies.push(AbortOnDropHandle::new(tokio::spawn(async move {
                 copying.run(&pending_copy).await
@@ -142,7 +142,7 @@ impl Worker for CopyHelper {
         None
     }
 
-    fn usual_pace(&self) -> u8 {
+    fn default_pace(&self) -> u8 {
         100
     }
 
@@ -172,7 +172,7 @@ impl Worker for CopyHelper {
         Ok(Progress::Busy)
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         Some(Queue::MoveTasks)
     }
 

@@ -77,7 +77,7 @@ impl LaneId {
         blobs.sort_nearest_first(&mut locations);
         match locations
             .first()
-            .filter(|it| pending_copy.is_needed && blobs.is_in_reach(it))
+            .filter(|it| pending_copy.is_needed && blobs.is_reachable(it))
         {
             None => Self::NoSource,
             Some(location) if pending_copy.len <= SMALL_BYTES => {
@@ -188,9 +188,9 @@ impl Lane {
     /// Returns whether a less urgent copy may be admitted, in addition to [`Lane::has_capacity`].
     /// It is stricter, to keep the link free for the blobs that a safe point (a fully replicated
     /// snapshot) is waiting for.
-    pub(super) fn has_spare_capacity(&self, turn: CopyPriority) -> bool {
+    pub(super) fn has_spare_capacity(&self, priority: CopyPriority) -> bool {
         let load = self.load.lock();
-        let is_guaranteed = load.admitted[turn as usize] == 0 || load.count() < MIN_ADMITTED;
+        let is_guaranteed = load.admitted[priority as usize] == 0 || load.count() < MIN_ADMITTED;
         drop(load);
         is_guaranteed || self.is_running_out()
     }
@@ -209,7 +209,7 @@ impl Lane {
     /// Returns whether another copy may be admitted. `limit` is in bytes per second.
     pub(super) fn has_capacity(
         &self,
-        turn: CopyPriority,
+        priority: CopyPriority,
         limit: Option<u64>,
         sharing: Sharing,
     ) -> bool {
@@ -224,7 +224,7 @@ impl Lane {
             (None, Sharing::Alone) => load.counted_bytes.min(load.unread_bytes) < window,
             (None, Sharing::WithHelpers) => load.unread_bytes < window,
         };
-        load.admitted[turn as usize] == 0
+        load.admitted[priority as usize] == 0
             || load.count() < MIN_ADMITTED
             || load.count() < MAX_ADMITTED && fits
     }
@@ -232,21 +232,21 @@ impl Lane {
     /// Admits a copy. `round_trip` is the latest round-trip time to its source.
     pub(super) fn admit(
         self: &Arc<Self>,
-        turn: CopyPriority,
+        priority: CopyPriority,
         len: u64,
         round_trip: Duration,
     ) -> Slot {
         let (mut load, len) = (self.load.lock(), len.max(MIN_COUNTED_BYTES));
         load.round_trip = round_trip.min(MAX_ROUND_TRIP);
-        load.admitted[turn as usize] += 1;
+        load.admitted[priority as usize] += 1;
         load.counted_bytes += len.min(MAX_COUNTED_BYTES);
         load.unread_bytes += len;
         Slot {
             lane: Arc::clone(self),
             len,
             unread_bytes: AtomicU64::new(len),
-            turn,
-            is_first: load.admitted[turn as usize] == 1,
+            priority,
+            is_first: load.admitted[priority as usize] == 1,
         }
     }
 }
@@ -262,7 +262,7 @@ pub(super) struct Slot {
     lane: Arc<Lane>,
     len: u64,
     unread_bytes: AtomicU64,
-    turn: CopyPriority,
+    priority: CopyPriority,
     /// Whether this was the only copy of its priority when it was admitted. Such a copy never waits
     /// for a transfer permit.
     is_first: bool,
@@ -293,10 +293,10 @@ impl Slot {
             .min(self.unread_bytes.load(Ordering::Relaxed));
         self.unread_bytes.fetch_sub(bytes, Ordering::Relaxed);
         load.unread_bytes -= bytes;
-        let crossed_bytes = bytes.saturating_sub(spooled_bytes);
-        load.link_rate.record(&mut start.link, crossed_bytes);
+        let transferred_bytes = bytes.saturating_sub(spooled_bytes);
+        load.link_rate.record(&mut start.link, transferred_bytes);
         load.spool_rate
-            .record(&mut start.spool, bytes - crossed_bytes);
+            .record(&mut start.spool, bytes - transferred_bytes);
     }
 
     /// Waits until the copy may transfer.
@@ -313,7 +313,7 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut load = self.lane.load.lock();
-        load.admitted[self.turn as usize] -= 1;
+        load.admitted[self.priority as usize] -= 1;
         load.counted_bytes -= self.len.min(MAX_COUNTED_BYTES);
         load.unread_bytes -= *self.unread_bytes.get_mut();
     }
@@ -333,9 +333,9 @@ mod tests {
         Lane::new(LaneId::Large(Region::parse("east").unwrap()))
     }
 
-    fn admit(lane: &Arc<Lane>, turn: CopyPriority, len: u64) -> Option<Slot> {
-        lane.has_capacity(turn, None, Sharing::Alone)
-            .then(|| lane.admit(turn, len, ROUND_TRIP))
+    fn admit(lane: &Arc<Lane>, priority: CopyPriority, len: u64) -> Option<Slot> {
+        lane.has_capacity(priority, None, Sharing::Alone)
+            .then(|| lane.admit(priority, len, ROUND_TRIP))
     }
 
     /// Copies blobs over a simulated link. Returns the peak number of admitted copies.
@@ -417,10 +417,10 @@ mod tests {
             .map(|it| it.permit().now_or_never())
             .collect();
         assert_eq!(lane.transferring.available_permits(), 0);
-        for turn in [CopyPriority::Awaited, CopyPriority::Written] {
-            let slot = admit(&lane, turn, huge).unwrap();
+        for priority in [CopyPriority::Awaited, CopyPriority::Written] {
+            let slot = admit(&lane, priority, huge).unwrap();
             assert!(slot.permit().now_or_never().is_some());
-            assert!(admit(&lane, turn, huge).is_none());
+            assert!(admit(&lane, priority, huge).is_none());
         }
     }
 }

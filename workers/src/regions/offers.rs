@@ -180,7 +180,7 @@ impl Offers {
     }
 
     /// Returns the finished offers, if an exchange has completed.
-    pub(super) fn take_ended(&mut self) -> Vec<FinishedOffer> {
+    pub(super) fn take_finished(&mut self) -> Vec<FinishedOffer> {
         let Some(exchange) = self.exchange.try_join_next() else {
             return Vec::new();
         };
@@ -192,7 +192,7 @@ impl Offers {
             tracing::debug!("can't share copies with other workers: {error}");
             self.empty_in_term = None;
         }
-        let mut ended = collected.map_or_else(|_| Vec::new(), |tasks| self.remove_ended(tasks));
+        let mut ended = collected.map_or_else(|_| Vec::new(), |tasks| self.remove_finished(tasks));
         let mut numbers = posted.unwrap_or_default().into_iter();
         for offer in self.posting.drain(..) {
             match numbers.next() {
@@ -208,7 +208,7 @@ impl Offers {
         ended
     }
 
-    fn remove_ended(&mut self, tasks: CollectedTasks) -> Vec<FinishedOffer> {
+    fn remove_finished(&mut self, tasks: CollectedTasks) -> Vec<FinishedOffer> {
         let CollectedTasks {
             finished,
             running,

@@ -26,7 +26,7 @@ impl Pause {
     }
 
     /// Waits for the pause to end. Returns `false` once the pause has lasted [`MAX_WAIT`].
-    pub(super) async fn ends_in_time(&self) -> bool {
+    pub(super) async fn wait_for_resume(&self) -> bool {
         let Some(began) = *self.0.borrow() else {
             return true;
         };
@@ -46,10 +46,10 @@ mod tests {
         let (pause, began) = (Pause::default(), Instant::now());
         for _ in 0..2 {
             pause.set(true);
-            assert!(!pause.ends_in_time().await);
+            assert!(!pause.wait_for_resume().await);
             assert_eq!(began.elapsed(), MAX_WAIT);
         }
         pause.set(false);
-        assert!(pause.ends_in_time().await);
+        assert!(pause.wait_for_resume().await);
     }
 }

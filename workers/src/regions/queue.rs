@@ -46,20 +46,20 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Queue {
-    lists: BTreeSet<CopyQueueId>,
+    queues: BTreeSet<CopyQueueId>,
     lanes: BTreeMap<LaneId, (Arc<Lane>, Backlog)>,
 }
 
 impl Queue {
     /// Sets the lists that currently have pending copies. A list that was read to its end is read
     /// again from there, to find new rows.
-    pub(super) fn set_lists(&mut self, lists: Vec<CopyQueueId>) {
-        self.lists = lists.into_iter().collect();
+    pub(super) fn set_queues(&mut self, queues: Vec<CopyQueueId>) {
+        self.queues = queues.into_iter().collect();
         // Lanes are opened when a read finds a blob for them. This lane is always open, so that
         // there is a first read.
         self.open_lane(&LaneId::NoSource);
         for (_, backlog) in self.lanes.values_mut() {
-            backlog.set_lists(&self.lists);
+            backlog.set_queues(&self.queues);
         }
     }
 
@@ -89,10 +89,10 @@ impl Queue {
         let lanes = self.lanes.values().filter(|it| it.0.source().is_some());
         let readers = lanes.flat_map(|it| &it.1.readers);
         let (mut backlogged, mut known) = (BTreeSet::new(), BTreeSet::new());
-        for (&(bucket, turn), reader) in readers {
-            if !reader.for_point.is_empty() {
+        for (&(bucket, priority), reader) in readers {
+            if !reader.safe_point_copies.is_empty() {
                 known.insert(bucket);
-            } else if turn == CopyPriority::Written && !reader.queued.is_empty() {
+            } else if priority == CopyPriority::Written && !reader.queued.is_empty() {
                 backlogged.insert(bucket);
             }
         }
@@ -118,7 +118,8 @@ impl Queue {
             {
                 reader.point = copies.iter().map(|it| it.blob).collect();
                 reader.queued.retain(|it| !reader.point.contains(&it.blob));
-                reader.for_point = copies.into_iter().filter(|it| is_due(it.blob)).collect();
+                reader.safe_point_copies =
+                    copies.into_iter().filter(|it| is_due(it.blob)).collect();
             }
         }
     }
@@ -133,7 +134,7 @@ impl Queue {
         is_due: impl Fn(BlobId) -> bool,
     ) -> Result<bool, MetadataError> {
         let max_page = MAX_PAGE.max(in_progress / 2);
-        let page_len = (READ_AHEAD / self.lists.len().max(1)).clamp(MIN_PAGE, max_page);
+        let page_len = (READ_AHEAD / self.queues.len().max(1)).clamp(MIN_PAGE, max_page);
         let pages = self.wanted_pages(page_len);
         if pages.is_empty() {
             return Ok(false);
@@ -183,7 +184,7 @@ impl Queue {
     fn open_lane(&mut self, id: &LaneId) {
         self.lanes.entry(id.clone()).or_insert_with(|| {
             let mut backlog = Backlog::default();
-            backlog.set_lists(&self.lists);
+            backlog.set_queues(&self.queues);
             (Lane::new(id.clone()), backlog)
         });
     }
@@ -192,7 +193,7 @@ impl Queue {
 /// The pending copies that one lane has read ahead.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    readers: BTreeMap<CopyQueueId, ListReader>,
+    readers: BTreeMap<CopyQueueId, QueueReader>,
     /// The bucket that was served last.
     last: Option<BucketId>,
     /// Copies that have failed before. They are not offered to other workers.
@@ -212,13 +213,14 @@ impl Backlog {
         has_spare_capacity: impl Fn(CopyPriority) -> bool,
     ) -> Option<(CopyPriority, QueuedCopy)> {
         let has_points = self.readers.values().any(|it| !it.point.is_empty());
-        self.take_by(has_capacity, |turn, reader| {
-            let yields = !reader.point.is_empty() || has_points && turn == CopyPriority::Older;
-            let point = reader.for_point.pop_front();
+        self.take_by(has_capacity, |priority, reader| {
+            let must_yield =
+                !reader.point.is_empty() || has_points && priority == CopyPriority::Older;
+            let point = reader.safe_point_copies.pop_front();
             point.or_else(|| {
                 reader
                     .queued
-                    .pop_front_if(|_| !yields || has_spare_capacity(turn))
+                    .pop_front_if(|_| !must_yield || has_spare_capacity(priority))
             })
         })
     }
@@ -230,14 +232,16 @@ impl Backlog {
         has_capacity: impl Fn(CopyPriority) -> bool,
     ) -> Option<(CopyPriority, QueuedCopy)> {
         self.take_by(has_capacity, |_, it| {
-            it.queued.pop_front().or_else(|| it.for_point.pop_front())
+            it.queued
+                .pop_front()
+                .or_else(|| it.safe_point_copies.pop_front())
         })
     }
 
     fn take_by(
         &mut self,
         has_capacity: impl Fn(CopyPriority) -> bool,
-        pop: impl Fn(CopyPriority, &mut ListReader) -> Option<QueuedCopy>,
+        pop: impl Fn(CopyPriority, &mut QueueReader) -> Option<QueuedCopy>,
     ) -> Option<(CopyPriority, QueuedCopy)> {
         let after = self.last.map_or(Bound::Unbounded, |it| {
             Bound::Excluded((it, CopyPriority::Older))
@@ -248,34 +252,35 @@ impl Backlog {
             (after, true),
             (Bound::Unbounded, true),
         ];
-        let (turn, pending_copy) = passes.into_iter().find_map(|(from, takes_early)| {
-            let readers = self.readers.range_mut((from, Bound::Unbounded));
-            readers
-                .filter(|(list, _)| {
-                    has_capacity(list.1) && is_upload_parts_queue(list.0) == takes_early
-                })
-                .find_map(|(list, reader)| Some((list.1, pop(list.1, reader)?)))
-        })?;
+        let (priority, pending_copy) =
+            passes.into_iter().find_map(|(from, takes_upload_parts)| {
+                let readers = self.readers.range_mut((from, Bound::Unbounded));
+                readers
+                    .filter(|(list, _)| {
+                        has_capacity(list.1) && is_upload_parts_queue(list.0) == takes_upload_parts
+                    })
+                    .find_map(|(list, reader)| Some((list.1, pop(list.1, reader)?)))
+            })?;
         self.last = Some(pending_copy.bucket);
-        Some((turn, pending_copy))
+        Some((priority, pending_copy))
     }
 
     /// Undoes [`Backlog::take`].
-    pub(super) fn put_back(&mut self, turn: CopyPriority, pending_copy: QueuedCopy) {
-        if let Some(reader) = self.readers.get_mut(&(pending_copy.bucket, turn)) {
+    pub(super) fn put_back(&mut self, priority: CopyPriority, pending_copy: QueuedCopy) {
+        if let Some(reader) = self.readers.get_mut(&(pending_copy.bucket, priority)) {
             match reader.point.contains(&pending_copy.blob) {
-                true => reader.for_point.push_front(pending_copy),
+                true => reader.safe_point_copies.push_front(pending_copy),
                 false => reader.queued.push_front(pending_copy),
             }
         }
     }
 
-    fn set_lists(&mut self, lists: &BTreeSet<CopyQueueId>) {
-        self.readers.retain(|list, _| lists.contains(list));
-        for list in lists {
+    fn set_queues(&mut self, queues: &BTreeSet<CopyQueueId>) {
+        self.readers.retain(|list, _| queues.contains(list));
+        for list in queues {
             self.readers
                 .entry(*list)
-                .or_insert_with(|| ListReader::new(list.1))
+                .or_insert_with(|| QueueReader::new(list.1))
                 .wake();
         }
     }
@@ -283,11 +288,11 @@ impl Backlog {
 
 /// One lane's position in one list, and the rows that it has queued.
 #[derive(Debug)]
-struct ListReader {
+struct QueueReader {
     /// The blobs that the bucket's next safe point needed, as of the last query that found any.
     point: HashSet<BlobId>,
     /// The blobs of `point` that are not in progress. They may lie beyond the head cursor.
-    for_point: VecDeque<QueuedCopy>,
+    safe_point_copies: VecDeque<QueuedCopy>,
     queued: VecDeque<QueuedCopy>,
     head: Option<CopyQueueCursor>,
     is_at_end: bool,
@@ -306,8 +311,8 @@ enum Retry {
 }
 
 impl Retry {
-    fn after_pass(turn: CopyPriority, pages: u32) -> Self {
-        let least = match turn {
+    fn after_pass(priority: CopyPriority, pages: u32) -> Self {
+        let least = match priority {
             CopyPriority::Awaited => MIN_RETRY_PAUSE_AWAITED,
             CopyPriority::Written | CopyPriority::Older => MIN_RETRY_PAUSE,
         };
@@ -315,15 +320,15 @@ impl Retry {
     }
 }
 
-impl ListReader {
-    fn new(turn: CopyPriority) -> Self {
+impl QueueReader {
+    fn new(priority: CopyPriority) -> Self {
         Self {
             point: HashSet::new(),
-            for_point: VecDeque::new(),
+            safe_point_copies: VecDeque::new(),
             queued: VecDeque::new(),
             head: None,
             is_at_end: false,
-            retry: Retry::after_pass(turn, 0),
+            retry: Retry::after_pass(priority, 0),
             read_at: Instant::now(),
         }
     }
@@ -380,7 +385,7 @@ impl ListReader {
     /// Queues the rows that are not queued yet. A retry pass may have read beyond the head cursor.
     /// Those rows are skipped, because the head cursor will reach them.
     fn enqueue<'r>(&mut self, rows: impl Iterator<Item = &'r QueuedCopy>) {
-        let queued = self.for_point.iter().chain(&self.queued);
+        let queued = self.safe_point_copies.iter().chain(&self.queued);
         let queued: HashSet<BlobId> = queued.map(|it| it.blob).collect();
         let new = rows.filter(|it| Some(it.cursor()) <= self.head && !queued.contains(&it.blob));
         self.queued.extend(new.cloned());

@@ -17,7 +17,7 @@ use holdfast_erasure::forecast::what_if::{WhatIf, Writes};
 use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::model::{BucketId, Policy};
-use holdfast_metadata::snapshots::{Arrival, DuePoints, Reach, SafePoint};
+use holdfast_metadata::snapshots::{Arrival, DuePoints, RegionAvailability, SafePoint};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Drive, Region};
 use tokio::time::Instant;
@@ -41,14 +41,14 @@ const SPACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Minimum age of a point that may be dropped. A younger point will soon be replaced, which frees
 /// its space anyway.
-const DROPPED_AFTER_MS: u64 = 60_000;
+const MIN_DROP_AGE_MS: u64 = 60_000;
 
 /// Time within which a nearly full drive frees the space of a dropped point.
 const FREED_WITHIN_MS: u64 = 120_000;
 
 /// Minimum time before a dropped point is recreated. Otherwise the pool would fill up again before
 /// the operator notices.
-const DROPPED_FOR_MS: u64 = 10 * 60_000;
+const RECREATE_AFTER_MS: u64 = 10 * 60_000;
 
 /// The `safe-points` worker.
 pub struct SafePoints {
@@ -56,7 +56,7 @@ pub struct SafePoints {
     blobs: Blobs,
     /// The state for which [`Self::align`] last had nothing to do: a token that changes with the
     /// relevant settings, and the regions.
-    aligned: Option<(String, Reach)>,
+    aligned: Option<(String, RegionAvailability)>,
     /// The time of the next check, keyed by point and the start time of its cut.
     rechecks: BTreeMap<(BucketId, Region, u64), Instant>,
     space_checked: Option<Instant>,
@@ -79,21 +79,24 @@ impl SafePoints {
     }
 
     /// Derives the regions from the drives. A region counts as offline unless most of its drives
-    /// are readable. Regions that an operator has declared down are added by `with_declared`.
-    fn observed_regions(&self) -> Reach {
+    /// are readable. Regions that an operator has declared down are added by `with_declared_down`.
+    fn observed_regions(&self) -> RegionAvailability {
         let mut balances = BTreeMap::<_, i64>::new();
         for drive in self.blobs.known_drives().iter() {
             *balances.entry(drive.region.clone()).or_default() +=
                 if drive.state.readable() { 1 } else { -1 };
         }
         let offline = balances.iter().filter(|(_, balance)| **balance <= 0);
-        Reach {
+        RegionAvailability {
             offline: offline.map(|(region, _)| region.clone()).collect(),
             regions: balances.into_keys().collect(),
         }
     }
 
-    async fn with_declared(&self, observed: &Reach) -> Result<Reach, MetadataError> {
+    async fn with_declared_down(
+        &self,
+        observed: &RegionAvailability,
+    ) -> Result<RegionAvailability, MetadataError> {
         let mut reach = observed.clone();
         reach.offline.extend(
             self.metadata
@@ -107,13 +110,17 @@ impl SafePoints {
 
     /// Creates and deletes safe points to match the current settings and regions. Returns whether
     /// more buckets may need that.
-    async fn align(&mut self, token: &str, observed: &Reach) -> Result<bool, MetadataError> {
+    async fn align(
+        &mut self,
+        token: &str,
+        observed: &RegionAvailability,
+    ) -> Result<bool, MetadataError> {
         let state = (token.to_owned(), observed.clone());
         // A process that has not seen the drives yet would consider every point unwanted.
         if self.aligned.as_ref() == Some(&state) || observed.regions.is_empty() {
             return Ok(false);
         }
-        let reach = self.with_declared(observed).await?;
+        let reach = self.with_declared_down(observed).await?;
         let was_aligned = self.metadata.align_safe_points(&reach).await?;
         // Don't cache the result while a region is declared down, because lifting the declaration
         // changes neither the token nor the drives.
@@ -122,7 +129,11 @@ impl SafePoints {
     }
 
     /// Checks the points that are due. Returns whether one of them has more keys to check.
-    async fn check(&mut self, due: &DuePoints, observed: &Reach) -> Result<bool, MetadataError> {
+    async fn check(
+        &mut self,
+        due: &DuePoints,
+        observed: &RegionAvailability,
+    ) -> Result<bool, MetadataError> {
         let now = Instant::now();
         let known = std::mem::take(&mut self.rechecks);
         let reachable = due
@@ -171,7 +182,7 @@ impl SafePoints {
     async fn drop_points_for_space(
         &mut self,
         due: &DuePoints,
-        observed: &Reach,
+        observed: &RegionAvailability,
     ) -> Result<(), MetadataError> {
         let drives = self.blobs.known_drives();
         let is_due = self
@@ -182,7 +193,7 @@ impl SafePoints {
         }
         self.space_checked = Some(Instant::now());
         let (reach, policies) = (
-            self.with_declared(observed).await?,
+            self.with_declared_down(observed).await?,
             self.metadata.policies().await?,
         );
         let full = policies
@@ -193,7 +204,7 @@ impl SafePoints {
         for point in &points {
             let is_due = point
                 .dropped_ms
-                .is_some_and(|it| now_ms.abs_diff(it) >= DROPPED_FOR_MS);
+                .is_some_and(|it| now_ms.abs_diff(it) >= RECREATE_AFTER_MS);
             if is_due
                 && !full.contains_key(&*point.policy)
                 && !reach.offline.contains(&point.region)
@@ -203,11 +214,14 @@ impl SafePoints {
                     .await?;
             }
         }
-        let drives =
-            BTreeMap::from_iter(full.values().flatten().map(|it| (it.id, useful_bytes(it))));
+        let drives = BTreeMap::from_iter(
+            full.values()
+                .flatten()
+                .map(|it| (it.id, min_freed_bytes(it))),
+        );
         let in_full_pools =
             Vec::from_iter(points.iter().filter(|it| full.contains_key(&*it.policy)));
-        for point in to_drop(&in_full_pools, drives.values().sum(), &reach, now_ms) {
+        for point in points_to_drop(&in_full_pools, drives.values().sum(), &reach, now_ms) {
             let SafePoint { bucket, region, .. } = point;
             self.metadata
                 .set_safe_point_dropped(point.bucket_id, region, true)
@@ -223,12 +237,16 @@ fn is_full(drive: &Drive) -> bool {
 }
 
 /// Returns the minimum amount of freed space that justifies dropping a point.
-fn useful_bytes(drive: &Drive) -> u64 {
+fn min_freed_bytes(drive: &Drive) -> u64 {
     (drive.capacity_bytes / 100).min(1 << 30)
 }
 
 /// Returns the full drives in those of the policy's pools that reject writes, in online regions.
-fn full_drives<'a>(policy: &Policy, reach: &Reach, drives: &'a [Drive]) -> Vec<&'a Drive> {
+fn full_drives<'a>(
+    policy: &Policy,
+    reach: &RegionAvailability,
+    drives: &'a [Drive],
+) -> Vec<&'a Drive> {
     let online = reach.regions.difference(&reach.offline);
     let mut schemes = Vec::from_iter(online.flat_map(|region| policy.schemes_in(region)));
     schemes.retain(|scheme| WhatIf::new(drives, scheme).writes() == Writes::Blocked);
@@ -239,10 +257,10 @@ fn full_drives<'a>(policy: &Policy, reach: &Reach, drives: &'a [Drive]) -> Vec<&
 /// Returns the old points of the fewest buckets that together hold `wanted_bytes`. Returns nothing
 /// if all of them together hold less, because the pool would stay full, or while an earlier drop
 /// may still free space.
-fn to_drop<'a>(
+fn points_to_drop<'a>(
     points: &[&'a SafePoint],
     wanted_bytes: u64,
-    reach: &Reach,
+    reach: &RegionAvailability,
     now_ms: u64,
 ) -> Vec<&'a SafePoint> {
     let mut drops = points.iter().filter_map(|it| it.dropped_ms);
@@ -254,7 +272,7 @@ fn to_drop<'a>(
         // the only complete state of the bucket.
         let is_source_offline = reach.offline.iter().any(|it| *it != point.region);
         let since_ms = point.as_of_ms.or(point.next_since_ms);
-        since_ms.is_some_and(|it| it + DROPPED_AFTER_MS <= now_ms) && !is_source_offline
+        since_ms.is_some_and(|it| it + MIN_DROP_AGE_MS <= now_ms) && !is_source_offline
     };
     let mut old = Vec::from_iter(points.iter().copied().filter(may_drop));
     old.sort_by_key(|it| (Reverse(it.kept.bytes), it.bucket_id));
@@ -301,7 +319,7 @@ impl Worker for SafePoints {
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         Some(Queue::Copies)
     }
 
@@ -316,7 +334,7 @@ impl Worker for SafePoints {
 
     /// Allows the worker to run 90% of the time, because an older safe point means that more data
     /// is lost with a region.
-    fn usual_pace(&self) -> u8 {
+    fn default_pace(&self) -> u8 {
         90
     }
 
@@ -334,9 +352,9 @@ mod tests {
 
     use super::*;
 
-    fn reach(offline: &[&str]) -> Reach {
+    fn reach(offline: &[&str]) -> RegionAvailability {
         let regions = |names: &[&str]| names.iter().map(|it| Region::parse(it).unwrap()).collect();
-        Reach {
+        RegionAvailability {
             regions: regions(&["east", "west"]),
             offline: regions(offline),
         }
@@ -363,7 +381,7 @@ mod tests {
     fn only_the_largest_old_points_are_dropped_and_only_if_that_frees_enough() {
         let mut points = [point(1, 10), point(2, 500), point(3, 700), point(4, 0)];
         let dropped = |points: &[SafePoint], wanted_bytes, offline: &[&str], now_ms| {
-            let chosen = to_drop(
+            let chosen = points_to_drop(
                 &Vec::from_iter(points),
                 wanted_bytes,
                 &reach(offline),
@@ -371,11 +389,11 @@ mod tests {
             );
             String::from_iter(chosen.iter().map(|it| it.bucket.as_str()))
         };
-        assert_eq!(dropped(&points, 600, &["west"], DROPPED_AFTER_MS), "3");
-        assert_eq!(dropped(&points, 1000, &[], DROPPED_AFTER_MS), "32");
-        assert_eq!(dropped(&points, 2000, &[], DROPPED_AFTER_MS), "");
-        assert_eq!(dropped(&points, 600, &["east"], DROPPED_AFTER_MS), "");
-        assert_eq!(dropped(&points, 600, &[], DROPPED_AFTER_MS - 1), "");
+        assert_eq!(dropped(&points, 600, &["west"], MIN_DROP_AGE_MS), "3");
+        assert_eq!(dropped(&points, 1000, &[], MIN_DROP_AGE_MS), "32");
+        assert_eq!(dropped(&points, 2000, &[], MIN_DROP_AGE_MS), "");
+        assert_eq!(dropped(&points, 600, &["east"], MIN_DROP_AGE_MS), "");
+        assert_eq!(dropped(&points, 600, &[], MIN_DROP_AGE_MS - 1), "");
 
         (
             points[2].as_of_ms,

@@ -23,7 +23,7 @@ use holdfast_types::{BlobLocation, Region};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use super::copy_blob::Copying;
+use super::copy_blob::BlobCopy;
 use super::lane::{SMALL_BYTES, SampleStarts};
 use crate::healing::verify::content::base64;
 use crate::placement::moves::Role;
@@ -48,7 +48,7 @@ pub(super) struct SourceError(String);
 
 /// A resumable, verified read of one blob from other regions.
 pub(super) struct Source<'c> {
-    copying: &'c Copying,
+    copying: &'c BlobCopy,
     pending_copy: &'c QueuedCopy,
     /// Reads through the region's spool, unless this is a backfill or a retry.
     blobs: Blobs,
@@ -67,10 +67,11 @@ pub(super) struct Source<'c> {
 }
 
 impl<'c> Source<'c> {
-    pub(super) fn new(copying: &'c Copying, pending_copy: &'c QueuedCopy) -> Self {
+    pub(super) fn new(copying: &'c BlobCopy, pending_copy: &'c QueuedCopy) -> Self {
         // Bypass the spool: clients are unlikely to read a backfill's bytes soon, and a retry must
         // not get the same corrupt bytes again.
-        let is_backfill = copying.turn == CopyPriority::Older && pending_copy.bucket > DEMAND_QUEUE;
+        let is_backfill =
+            copying.priority == CopyPriority::Older && pending_copy.bucket > DEMAND_QUEUE;
         Self {
             copying,
             pending_copy,
@@ -127,7 +128,7 @@ impl<'c> Source<'c> {
     /// On the first attempt at a very small blob, reads it whole, in one batch with other such
     /// blobs.
     pub(super) async fn prefetch(&mut self) {
-        let Copying { blobs, slot, .. } = self.copying;
+        let BlobCopy { blobs, slot, .. } = self.copying;
         blobs.sort_nearest_first(&mut self.places);
         if let Some(location) = self.places.first()
             && location.len <= MAX_PREFETCH_BYTES
@@ -171,15 +172,15 @@ impl<'c> Source<'c> {
             None => self.read().await?,
         };
         let len = bytes.len() as u64;
-        let crossed = self.blobs.without_spool_hits(len);
+        let link_bytes = self.blobs.without_spool_hits(len);
         self.offset += len;
         self.copying
             .slot
-            .record(&mut self.start, len, len - crossed);
+            .record(&mut self.start, len, len - link_bytes);
         if let Some(sum) = &mut self.hasher {
             sum.update(&bytes);
         }
-        let Copying {
+        let BlobCopy {
             throttles,
             metadata,
             ..
@@ -191,14 +192,14 @@ impl<'c> Source<'c> {
             )));
         }
         throttles
-            .acquire(&region, crossed, || metadata.now_ms())
+            .acquire(&region, link_bytes, || metadata.now_ms())
             .await;
         Ok(Some(bytes))
     }
 
     /// Returns the next block and the region that it came from.
     async fn read(&mut self) -> Result<(Region, Bytes), SourceError> {
-        if !self.copying.pause.ends_in_time().await {
+        if !self.copying.pause.wait_for_resume().await {
             self.was_suspended = true;
             return Err(SourceError("the worker is paused".to_owned()));
         }
@@ -248,7 +249,7 @@ impl<'c> Source<'c> {
             if let Ok(places) = self
                 .copying
                 .metadata
-                .everywhere(self.pending_copy.blob)
+                .placements_in_all_regions(self.pending_copy.blob)
                 .await
             {
                 let own = self.copying.metadata.region();
@@ -272,14 +273,14 @@ impl<'c> Source<'c> {
         let usable = self
             .places
             .iter()
-            .filter(|it| failures(failed, it) < max_failures && blobs.is_in_reach(it));
+            .filter(|it| failures(failed, it) < max_failures && blobs.is_reachable(it));
         self.reading = usable
             .min_by_key(|it| failures(failed, it))
             .map(|location| {
                 let rest = self.offset..self.pending_copy.len;
                 let blocks = match self.offset {
                     0 => blobs.get(location.clone(), rest),
-                    _ => blobs.get_on(location.clone(), rest),
+                    _ => blobs.get_continued(location.clone(), rest),
                 };
                 (location.placement.region.clone(), blocks.peekable())
             });

@@ -52,7 +52,11 @@ async fn copy_to(world: &World, names: &[&str], layout: Option<&str>) {
 }
 
 async fn places(world: &World, blob: BlobId) -> Vec<BlobLocation> {
-    world.metadata.everywhere(blob).await.unwrap()
+    world
+        .metadata
+        .placements_in_all_regions(blob)
+        .await
+        .unwrap()
 }
 
 async fn owed_blobs(world: &World) -> u64 {
@@ -369,11 +373,11 @@ async fn each_is_tried_before_any_is_tried_again() {
         wanted.push(world.put(&format!("film {number}")).await);
     }
     // Additional empty lists make the pages short.
-    let mut lists = world.metadata.copy_queues().await.unwrap();
-    lists.extend((100..200).map(|bucket| (BucketId(bucket), CopyPriority::Older)));
+    let mut queues = world.metadata.copy_queues().await.unwrap();
+    queues.extend((100..200).map(|bucket| (BucketId(bucket), CopyPriority::Older)));
     let (mut queue, mut taken) = (queue::Queue::default(), Vec::new());
     for passes in 1..=2 {
-        queue.set_lists(lists.clone());
+        queue.set_queues(queues.clone());
         while queue
             .read(&world.metadata, &world.blobs, 0, |_| true)
             .await

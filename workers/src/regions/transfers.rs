@@ -20,7 +20,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::CopyStats;
-use super::copy_blob::{Copied, Copying, Shared};
+use super::copy_blob::{BlobCopy, Copied, Shared};
 use super::offers::{Offer, Offers, POLL};
 use super::pause::Pause;
 use super::points::PointQueries;
@@ -38,7 +38,7 @@ const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);
 const MAX_TASK_LEN: usize = 512;
 const TASKS_PER_WINDOW: u64 = 3;
 
-type Ended = (BlobId, Result<Copied, MetadataError>);
+type FinishedCopy = (BlobId, Result<Copied, MetadataError>);
 
 /// The queued, running and offered copies of one worker. Dropping it aborts all copies.
 #[derive(Default)]
@@ -47,12 +47,12 @@ pub(super) struct Transfers {
     offers: Offers,
     queue: Queue,
     points: PointQueries,
-    tasks: JoinSet<Ended>,
+    tasks: JoinSet<FinishedCopy>,
     /// The blobs of `tasks` and `offers`.
     in_progress: HashSet<BlobId>,
     backoff: Cooldowns<BlobId>,
     /// Number of reachable drives as of the last step.
-    drives_in_reach: usize,
+    reachable_drive_count: usize,
 }
 
 impl Transfers {
@@ -99,8 +99,11 @@ impl Transfers {
         stats: &mut CopyStats,
     ) -> Result<Progress, WorkError> {
         self.shared.leased.send_replace(Some(metadata.clone()));
-        let before = std::mem::replace(&mut self.drives_in_reach, blobs.drives_in_reach());
-        if self.drives_in_reach > before {
+        let before = std::mem::replace(
+            &mut self.reachable_drive_count,
+            blobs.reachable_drive_count(),
+        );
+        if self.reachable_drive_count > before {
             self.queue.retry_now();
         }
         self.refresh(metadata, blobs).await?;
@@ -116,7 +119,7 @@ impl Transfers {
                 .read(metadata, blobs, self.in_progress.len(), is_due)
                 .await?;
             self.collect_offers(stats);
-            self.prefer_points(blobs);
+            self.prioritize_safe_points(blobs);
             self.start(metadata, blobs);
             self.offer(metadata);
             if !self.in_progress.is_empty() {
@@ -144,15 +147,15 @@ impl Transfers {
         let count_workers = self.offers.count_workers(metadata).map(Ok);
         let settings = try_join(self.shared.refresh(metadata), count_workers);
         if !self.in_progress.is_empty() {
-            let (lists, _) = try_join(metadata.copy_queues(), settings).await?;
-            self.queue.set_lists(lists);
+            let (queues, _) = try_join(metadata.copy_queues(), settings).await?;
+            self.queue.set_queues(queues);
             return Ok(());
         }
         // An idle worker needs only one query. The first pages share a round trip with the
         // settings.
-        let lists = metadata.copy_queues().await?;
-        let has_work = !lists.is_empty();
-        self.queue.set_lists(lists);
+        let queues = metadata.copy_queues().await?;
+        let has_work = !queues.is_empty();
+        self.queue.set_queues(queues);
         if has_work {
             let is_due = |blob| !self.backoff.is_blocked(blob, now());
             try_join(self.queue.read(metadata, blobs, 0, is_due), settings).await?;
@@ -160,7 +163,7 @@ impl Transfers {
         Ok(())
     }
 
-    fn prefer_points(&mut self, blobs: &Blobs) {
+    fn prioritize_safe_points(&mut self, blobs: &Blobs) {
         let found = self.points.take_found();
         if !found.is_empty() {
             self.offers
@@ -175,22 +178,24 @@ impl Transfers {
         for (lane, backlog) in self.queue.lanes() {
             lane.set_route_rate(lane.source().map_or(0, |from| blobs.far_rate(from)));
             let limit = self.shared.limit(lane, metadata);
-            let has_capacity = |turn| lane.has_capacity(turn, limit, sharing);
-            while let Some((turn, pending_copy)) = backlog
+            let has_capacity = |priority| lane.has_capacity(priority, limit, sharing);
+            while let Some((priority, pending_copy)) = backlog
                 .unshared
                 .pop_front_if(|it| has_capacity(it.0))
-                .or_else(|| backlog.take(has_capacity, |turn| lane.has_spare_capacity(turn)))
+                .or_else(|| {
+                    backlog.take(has_capacity, |priority| lane.has_spare_capacity(priority))
+                })
             {
                 if self.backoff.is_blocked(pending_copy.blob, now())
                     || !self.in_progress.insert(pending_copy.blob)
                 {
                     continue;
                 }
-                let copying = Copying {
+                let copying = BlobCopy {
                     failures: self.backoff.failures(pending_copy.blob),
                     ..self
                         .shared
-                        .admit(metadata, blobs, lane, turn, pending_copy.len)
+                        .admit(metadata, blobs, lane, priority, pending_copy.len)
                 };
                 self.tasks
                     .spawn(async move { (pending_copy.blob, copying.run(&pending_copy).await) });
@@ -206,7 +211,7 @@ impl Transfers {
             return;
         };
         let mut offers = Vec::new();
-        let is_shared = |turn| turn != CopyPriority::Awaited;
+        let is_shared = |priority| priority != CopyPriority::Awaited;
         // If no helper is active, an offer may only delay its copies, so offer the least urgent
         // ones.
         let has_helpers = self.offers.are_claimed();
@@ -223,13 +228,13 @@ impl Transfers {
                 while jobs.len() < MAX_TASK_LEN
                     && bytes < lane.window_bytes() / TASKS_PER_WINDOW
                     && backlog.unshared.is_empty()
-                    && let Some((turn, pending_copy)) = take(backlog)
+                    && let Some((priority, pending_copy)) = take(backlog)
                 {
                     if self.backoff.failures(pending_copy.blob) > 0 {
-                        backlog.unshared.push_back((turn, pending_copy));
+                        backlog.unshared.push_back((priority, pending_copy));
                     } else if self.in_progress.insert(pending_copy.blob) {
                         bytes += pending_copy.len;
-                        jobs.push((turn, pending_copy));
+                        jobs.push((priority, pending_copy));
                     }
                 }
                 if !jobs.is_empty() {
@@ -248,17 +253,17 @@ impl Transfers {
 
     /// Counts the copies that helpers completed and requeues the others, oldest first.
     fn collect_offers(&mut self, stats: &mut CopyStats) {
-        for (Offer { lane, jobs }, outcomes) in self.offers.take_ended().into_iter().rev() {
+        for (Offer { lane, jobs }, outcomes) in self.offers.take_finished().into_iter().rev() {
             let backlog = self
                 .queue
                 .backlog(lane.id())
                 .expect("lanes are never closed");
-            for (at, (turn, pending_copy)) in jobs.into_iter().enumerate().rev() {
+            for (at, (priority, pending_copy)) in jobs.into_iter().enumerate().rev() {
                 self.in_progress.remove(&pending_copy.blob);
                 match outcomes.as_ref().map(|all| all.get(at)) {
-                    None => backlog.put_back(turn, pending_copy),
+                    None => backlog.put_back(priority, pending_copy),
                     Some(Some(copied)) if !copied.has_failed() => stats.count(copied.clone()),
-                    Some(_) => backlog.unshared.push_front((turn, pending_copy)),
+                    Some(_) => backlog.unshared.push_front((priority, pending_copy)),
                 }
             }
         }
@@ -268,7 +273,7 @@ impl Transfers {
     /// instead of one per copy.
     fn collect_copies(
         &mut self,
-        mut ended: Option<Result<Ended, JoinError>>,
+        mut ended: Option<Result<FinishedCopy, JoinError>>,
         stats: &mut CopyStats,
     ) -> Result<(), WorkError> {
         let mut outcome = Ok(());
@@ -280,7 +285,7 @@ impl Transfers {
 
     fn collect_copy(
         &mut self,
-        ended: Result<Ended, JoinError>,
+        ended: Result<FinishedCopy, JoinError>,
         stats: &mut CopyStats,
     ) -> Result<(), WorkError> {
         let (blob, copied) = ended.map_err(|panic| {

@@ -4,23 +4,23 @@ use std::time::{Duration, Instant};
 
 use holdfast_runtime::time_left;
 
-use crate::worker::Advance;
+use crate::worker::ProgressCounts;
 
 /// Tracks one worker's progress. The estimate is reset when the worker starts a new job.
 #[derive(Debug, Default)]
-pub(super) struct Forecast {
+pub(super) struct EtaEstimator {
     began: Option<(Instant, u64)>,
     last_done: u64,
 }
 
-impl Forecast {
+impl EtaEstimator {
     /// Records progress and returns the estimated remaining time, or `None` if there is no data
     /// yet.
-    pub(super) fn estimate(&mut self, advance: Advance) -> Option<Duration> {
+    pub(super) fn estimate(&mut self, advance: ProgressCounts) -> Option<Duration> {
         self.estimate_at(Instant::now(), advance)
     }
 
-    fn estimate_at(&mut self, now: Instant, advance: Advance) -> Option<Duration> {
+    fn estimate_at(&mut self, now: Instant, advance: ProgressCounts) -> Option<Duration> {
         let is_new = advance.done < self.last_done || advance.done >= advance.total;
         self.last_done = advance.done;
         if advance.done >= advance.total {
@@ -42,12 +42,12 @@ mod tests {
 
     #[test]
     fn what_took_a_minute_for_a_third_takes_two_more() {
-        let advance = |done| Advance {
+        let advance = |done| ProgressCounts {
             done,
             total: 300,
             unit: "bytes",
         };
-        let mut forecast = Forecast::default();
+        let mut forecast = EtaEstimator::default();
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
         assert_eq!(forecast.estimate_at(at(0), advance(0)), None);

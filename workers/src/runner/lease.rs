@@ -2,7 +2,7 @@
 //! the background and released at shutdown.
 //!
 //! A lease ensures that only one process at a time runs a worker that changes anything. If the
-//! holder dies, another process takes over when the lease expires, within [`Terms::term`] of its
+//! holder dies, another process takes over when the lease expires, within [`LeaseTiming::term`] of its
 //! last renewal. If the holder froze in a transaction, that can take up to 30 s longer, the
 //! database's transaction timeout. The frozen process's later writes are refused: see
 //! [`holdfast_metadata::cluster::lease`].
@@ -27,14 +27,14 @@ use uuid::Uuid;
 
 /// The timing of leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Terms {
+pub struct LeaseTiming {
     /// How long a lease lasts after each renewal.
     pub term: Duration,
     /// Interval between renewals, which is also how soon another process notices a released lease.
     pub renew_every: Duration,
 }
 
-impl Terms {
+impl LeaseTiming {
     /// For a shared database. Two renewals may be lost before a lease expires.
     pub const SHARED: Self = Self {
         term: Duration::from_secs(20),
@@ -62,7 +62,7 @@ struct Inner {
     metadata: Metadata,
     holder: Uuid,
     holder_name: String,
-    terms: Terms,
+    timing: LeaseTiming,
     /// The embedded database may still have leases of processes that ran before this one. They are
     /// ended once, before any lease is acquired.
     stale_leases_ended: OnceCell<()>,
@@ -82,15 +82,15 @@ pub(crate) struct Lease {
 
 #[derive(Debug, Default)]
 struct State {
-    term: Mutex<Option<Term>>,
+    term: Mutex<Option<CurrentTerm>>,
     lost: Notify,
     /// Serialises acquisition. Otherwise, workers that share the lease would each begin a term and
     /// end the previous one.
-    settling: tokio::sync::Mutex<()>,
+    acquire_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Clone)]
-struct Term {
+struct CurrentTerm {
     fence: Fence,
     generation: u64,
     since_ms: u64,
@@ -116,30 +116,40 @@ pub(crate) enum LeaseState {
 impl Leases {
     /// Creates an empty set of leases. `holder_name` identifies this process to an operator.
     pub fn new(metadata: Metadata, holder_name: impl Into<String>) -> Self {
-        let terms = if metadata.is_embedded() {
-            Terms::EMBEDDED
+        let timing = if metadata.is_embedded() {
+            LeaseTiming::EMBEDDED
         } else {
-            Terms::SHARED
+            LeaseTiming::SHARED
         };
-        Self::begin(metadata, holder_name, terms, OnceCell::new(), None)
+        Self::begin(metadata, holder_name, timing, OnceCell::new(), None)
     }
 
     /// Like `new`, for a process that maintains the drives of a region other than the first.
     pub fn in_region(metadata: Metadata, holder_name: impl Into<String>, region: Region) -> Self {
         let is_ended = OnceCell::new_with(Some(()));
-        Self::begin(metadata, holder_name, Terms::SHARED, is_ended, Some(region))
+        Self::begin(
+            metadata,
+            holder_name,
+            LeaseTiming::SHARED,
+            is_ended,
+            Some(region),
+        )
     }
 
     /// Like `new`, with custom terms, for a shared database.
-    pub fn with_terms(metadata: Metadata, holder_name: impl Into<String>, terms: Terms) -> Self {
+    pub fn with_timing(
+        metadata: Metadata,
+        holder_name: impl Into<String>,
+        timing: LeaseTiming,
+    ) -> Self {
         let is_ended = OnceCell::new_with(Some(()));
-        Self::begin(metadata, holder_name, terms, is_ended, None)
+        Self::begin(metadata, holder_name, timing, is_ended, None)
     }
 
     fn begin(
         metadata: Metadata,
         holder_name: impl Into<String>,
-        terms: Terms,
+        timing: LeaseTiming,
         stale_leases_ended: OnceCell<()>,
         region: Option<Region>,
     ) -> Self {
@@ -147,7 +157,7 @@ impl Leases {
             metadata,
             holder: Uuid::new_v4(),
             holder_name: holder_name.into(),
-            terms,
+            timing,
             stale_leases_ended,
             region,
             all: Mutex::default(),
@@ -164,7 +174,7 @@ impl Leases {
     }
 
     pub(crate) fn renew_every(&self) -> Duration {
-        self.0.terms.renew_every
+        self.0.timing.renew_every
     }
 
     /// Returns the cluster-wide name of `lease`. If it `is_regional`, each region has its own.
@@ -192,10 +202,10 @@ impl Leases {
 
     /// Keeps a lease that this process holds, or acquires it if it is free.
     pub(crate) async fn acquire(&self, lease: &Lease) -> Result<LeaseState, MetadataError> {
-        let _settling = lease.state.settling.lock().await;
+        let _acquire_guard = lease.state.acquire_lock.lock().await;
         let previous = lease.term().clone();
         if let Some(term) = &previous
-            && term.fence.is_good()
+            && term.fence.is_unexpired()
         {
             return Ok(term.ours());
         }
@@ -216,9 +226,9 @@ impl Leases {
             holder: self.0.holder,
             holder_name: self.0.holder_name.clone(),
             kept: previous.as_ref().map(|term| term.generation),
-            term_ms: self.0.terms.term_ms(),
+            term_ms: self.0.timing.term_ms(),
         };
-        let good_until = requested_at + self.0.terms.term;
+        let valid_until = requested_at + self.0.timing.term;
         match self.0.metadata.take_lease(take).await? {
             LeaseResponse::Ours {
                 generation,
@@ -226,18 +236,18 @@ impl Leases {
             } => {
                 if let Some(previous) = previous {
                     if previous.generation == generation {
-                        previous.fence.prolong(good_until);
+                        previous.fence.extend_validity(valid_until);
                         return Ok(previous.ours());
                     }
-                    previous.fence.let_go();
+                    previous.fence.revoke();
                 }
                 tracing::debug!(
                     worker = &*lease.name,
                     generation,
                     "acquired a worker's lease"
                 );
-                let term = Term {
-                    fence: Fence::held(&*lease.name, generation, good_until),
+                let term = CurrentTerm {
+                    fence: Fence::held(&*lease.name, generation, valid_until),
                     generation,
                     since_ms,
                 };
@@ -254,7 +264,7 @@ impl Leases {
                 Ok(LeaseState::Theirs {
                     holder_name,
                     since_ms,
-                    retry_after: left.min(self.0.terms.renew_every).max(MIN_RETRY_DELAY),
+                    retry_after: left.min(self.0.timing.renew_every).max(MIN_RETRY_DELAY),
                 })
             }
         }
@@ -263,7 +273,7 @@ impl Leases {
     /// Returns the other holder of a lease, according to a recent read, unless its term has
     /// expired.
     async fn held_by_another(&self, lease: &Lease) -> Result<Option<LeaseState>, MetadataError> {
-        let Terms { term, renew_every } = self.0.terms;
+        let LeaseTiming { term, renew_every } = self.0.timing;
         let mut listed = self.0.listed.lock().await;
         let recent = listed
             .take()
@@ -295,7 +305,7 @@ impl Leases {
 
     /// Renews the held leases, and notifies the workers whose lease was lost.
     pub(crate) async fn renew(&self) -> Result<(), MetadataError> {
-        let held: Vec<(Lease, Term)> = {
+        let held: Vec<(Lease, CurrentTerm)> = {
             let all = self.0.all.lock();
             let held = all.values().map(|lease| (lease, lease.term().clone()));
             held.filter_map(|(lease, term)| Some((lease.clone(), term?)))
@@ -304,15 +314,15 @@ impl Leases {
         if held.is_empty() {
             return Ok(());
         }
-        let good_until = Instant::now() + self.0.terms.term;
-        let term_ms = self.0.terms.term_ms();
+        let valid_until = Instant::now() + self.0.timing.term;
+        let term_ms = self.0.timing.term_ms();
         let renewed = self.0.metadata.renew_leases(self.0.holder, term_ms).await?;
         for (lease, term) in held {
             let is_ours = |(name, generation): &(String, u64)| {
                 **name == *lease.name && *generation == term.generation
             };
             if renewed.iter().any(is_ours) {
-                term.fence.prolong(good_until);
+                term.fence.extend_validity(valid_until);
             } else if lease.generation() == Some(term.generation) {
                 tracing::warn!(
                     worker = &*lease.name,
@@ -329,7 +339,7 @@ impl Leases {
         if let Some(generation) = lease.generation() {
             self.0
                 .metadata
-                .raise_lease(&lease.name, generation + 1)
+                .bump_lease_generation(&lease.name, generation + 1)
                 .await?;
             lease.lose();
         }
@@ -340,7 +350,7 @@ impl Leases {
     pub(crate) async fn end(&self) {
         self.0.all.lock().values().for_each(Lease::lose);
         let end = self.0.metadata.end_leases(self.0.holder);
-        match tokio::time::timeout(END_DEADLINE, end).await {
+        match tokio::time::timeout(RELEASE_TIMEOUT, end).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::debug!("can't release the workers' leases, so they will expire: {error}")
@@ -356,7 +366,7 @@ impl Lease {
     /// Drops the current term, if any, and signals the loss.
     pub(crate) fn lose(&self) {
         if let Some(term) = self.term().take() {
-            term.fence.let_go();
+            term.fence.revoke();
             self.state.lost.notify_one();
         }
     }
@@ -371,12 +381,12 @@ impl Lease {
         self.term().as_ref().map(|term| term.generation)
     }
 
-    fn term(&self) -> MutexGuard<'_, Option<Term>> {
+    fn term(&self) -> MutexGuard<'_, Option<CurrentTerm>> {
         self.state.term.lock()
     }
 }
 
-impl Term {
+impl CurrentTerm {
     fn ours(&self) -> LeaseState {
         LeaseState::Ours {
             fence: self.fence.clone(),
@@ -387,7 +397,7 @@ impl Term {
 }
 
 /// How long a shutdown waits for the release of its leases.
-const END_DEADLINE: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between attempts to acquire a lease.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(50);
 

@@ -77,7 +77,7 @@ impl LeaseGuard {
                 since_ms,
             }) => {
                 if self.generation != Some(generation) {
-                    self.give_up_term(worker);
+                    self.reset_worker(worker);
                     if let Some(handle) = worker.leased() {
                         *handle = self.metadata.under(&fence);
                     }
@@ -98,7 +98,7 @@ impl LeaseGuard {
                 since_ms,
                 retry_after,
             }) => {
-                self.give_up_term(worker);
+                self.reset_worker(worker);
                 let lease = LeaseStatus {
                     holder: holder_name,
                     is_ours: false,
@@ -121,7 +121,7 @@ impl LeaseGuard {
         worker: &mut dyn Worker,
         context: &RunContext<'_>,
     ) -> LeaseAttempt {
-        self.give_up_term(worker);
+        self.reset_worker(worker);
         if let Err(error) = self.leases.release(&self.lease).await {
             return LeaseAttempt::Unknown(error);
         }
@@ -132,7 +132,7 @@ impl LeaseGuard {
     /// Notifies the worker if its lease has been lost.
     pub(super) fn check_lease(&mut self, worker: &mut dyn Worker, context: &RunContext<'_>) {
         if self.lease.generation() != self.generation {
-            self.give_up_term(worker);
+            self.reset_worker(worker);
             context
                 .table
                 .change(context.row, |status| status.lease = None);
@@ -142,10 +142,10 @@ impl LeaseGuard {
     /// Treats the lease as lost, even if it still appears valid locally.
     pub(super) fn give_up(&mut self, worker: &mut dyn Worker) {
         self.lease.lose();
-        self.give_up_term(worker);
+        self.reset_worker(worker);
     }
 
-    fn give_up_term(&mut self, worker: &mut dyn Worker) {
+    fn reset_worker(&mut self, worker: &mut dyn Worker) {
         if self.generation.take().is_some() {
             worker.lease_lost();
         }

@@ -45,17 +45,17 @@ pub(super) async fn poll(metadata: Metadata, pending: Pending) {
 pub(super) async fn wait_for_work(worker: &mut dyn Worker, pending: &Pending) {
     worker.wait().await;
     let mut polls = pending.subscribe();
-    let has_work = polls.wait_for(|pending| match (pending, worker.idle_until()) {
+    let has_work = polls.wait_for(|pending| match (pending, worker.wakeup_queue()) {
         (Some(pending), Some(queue)) => pending.contains(&queue),
         _ => true,
     });
-    let _has_work = timeout(LONGEST_IDLE, has_work).await.is_ok();
+    let _has_work = timeout(MAX_IDLE_TIME, has_work).await.is_ok();
 }
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// Even an idle worker takes a step this often, because steps also refresh gauges and remove
 /// expired rows.
-const LONGEST_IDLE: Duration = Duration::from_secs(60);
+const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
@@ -86,7 +86,7 @@ mod tests {
             sleep(Duration::from_secs(1)).await;
         }
 
-        fn idle_until(&mut self) -> Option<Queue> {
+        fn wakeup_queue(&mut self) -> Option<Queue> {
             self.0
         }
 

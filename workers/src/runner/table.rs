@@ -13,7 +13,7 @@ use holdfast_metadata::cluster::drives::WorkerSettings;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::worker::{Advance, Worker};
+use crate::worker::{ProgressCounts, Worker};
 
 /// The state of a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub struct WorkerStatus {
     /// The worker's own description of its progress.
     pub doing: String,
     /// The progress of the current job, if the worker reports it.
-    pub advance: Option<Advance>,
+    pub advance: Option<ProgressCounts>,
     /// Estimated remaining time at the current rate.
     pub eta: Option<Duration>,
     /// Number of failed steps since the process started.
@@ -234,7 +234,7 @@ impl WorkerTable {
             eta: None,
             errors: 0,
             last_error: None,
-            pace_percent: worker.usual_pace(),
+            pace_percent: worker.default_pace(),
             lease: None,
         };
         let row = Row {

@@ -104,7 +104,7 @@ async fn put(metadata: &Metadata, blobs: &Blobs, number: usize) {
             strays: Vec::new(),
             copies: Vec::new(),
         }),
-        taken_len: None,
+        prefix_len: None,
         etag: "e".to_owned(),
         attributes: Attributes::default(),
         condition: WriteCondition::default(),

@@ -87,7 +87,7 @@ impl Store {
                     .await
                     .unwrap()
             );
-            metadata.forget_strays_of(drive).await.unwrap();
+            metadata.delete_stray_records(drive).await.unwrap();
             self.nodes.remove(drive);
         }
         metadata.close().await;

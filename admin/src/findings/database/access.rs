@@ -9,10 +9,10 @@ use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_metadata::cluster::vitals::{HiddenTables, REQUEST_TABLES};
 use holdfast_metadata::{ConnectFailure, ServerProbe, ServerState};
 
-use super::age::{describe, how_to_end, open_psql};
+use super::age::{describe, open_psql_advice, termination_advice};
 use super::server_subject;
 use crate::findings::facts::Facts;
-use crate::findings::text::listed;
+use crate::findings::text::format_names;
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = connection_failures(facts);
@@ -48,7 +48,7 @@ fn connection_failure(
     servers: &[&ServerProbe],
     has_leader: bool,
 ) -> Finding {
-    let names = listed(&Vec::from_iter(servers.iter().map(|it| it.name.as_str())));
+    let names = format_names(&Vec::from_iter(servers.iter().map(|it| it.name.as_str())));
     let may_be_transient = matches!(
         failure,
         ConnectFailure::TooManyConnections | ConnectFailure::FileDescriptors
@@ -130,7 +130,7 @@ fn missing_tables(facts: &Facts) -> Option<Finding> {
 }
 
 fn hidden_tables_finding(tables: &HiddenTables, leader: &str) -> Finding {
-    let (schema, role, psql) = (&tables.schema, &tables.role, open_psql(leader));
+    let (schema, role, psql) = (&tables.schema, &tables.role, open_psql_advice(leader));
     let (cause, next_step) = match tables.is_usable {
         false => (
             "may not use",
@@ -184,7 +184,7 @@ fn lock(facts: &Facts) -> Option<Finding> {
         Code::DatabaseLocked,
         format!("{} locks {locked} in PostgreSQL", describe(&lock.holder)),
         risk,
-        how_to_end(&lock.holder, &leader.name),
+        termination_advice(&lock.holder, &leader.name),
     );
     Some(finding.about(server_subject(&leader.name, None)))
 }

@@ -71,11 +71,11 @@ fn wraparound(leader: &str, vitals: &Vitals) -> Option<Finding> {
     let next_step = match blocker.filter(|it| it.age > vitals.freeze_age.min(age / 2)) {
         Some(blocker) => {
             cause += &format!(", and {} holds the vacuum back", describe(&blocker.holder));
-            how_to_end(&blocker.holder, leader)
+            termination_advice(&blocker.holder, leader)
         }
         None if vitals.oldest.allows_connections => format!(
             "{}, connect to the database {database}, and run `VACUUM`. It blocks no request, and may take hours.",
-            open_psql(leader)
+            open_psql_advice(leader)
         ),
         None => format!(
             "Read PostgreSQL's log on {leader}: only its autovacuum can process {database}, and logs why it fails."
@@ -120,7 +120,7 @@ fn blocked_vacuum(leader: &str, vitals: &Vitals) -> Option<Finding> {
                 millions(blocker.age)
             ),
             "Deleted rows stay, so the disk fills and requests become slower. After 2 billion transactions, all writes stop.",
-            how_to_end(&blocker.holder, leader),
+            termination_advice(&blocker.holder, leader),
         )
     })
 }
@@ -161,7 +161,7 @@ fn retained_log(leader: &ServerProbe, vitals: &Vitals, slot: &ReplicationSlot) -
                 bytes(retained_bytes)
             ),
             "The log grows with every write, up to max_slot_wal_keep_size if that is set. Writes stop when the leader's disk is full.",
-            how_to_end(&holder, &leader.name),
+            termination_advice(&holder, &leader.name),
         )
     })
 }
@@ -219,8 +219,8 @@ pub(crate) fn describe(holder: &Holder) -> String {
     }
 }
 
-pub(super) fn how_to_end(holder: &Holder, leader: &str) -> String {
-    let psql = open_psql(leader);
+pub(super) fn termination_advice(holder: &Holder, leader: &str) -> String {
+    let psql = open_psql_advice(leader);
     match holder {
         Holder::Session { pid, .. } => format!(
             "{psql}, and end that session with `SELECT pg_terminate_backend({pid})`. That undoes only its open transaction."
@@ -247,11 +247,11 @@ pub(super) fn how_to_end(holder: &Holder, leader: &str) -> String {
 fn drop_slot(name: &str, leader: &str) -> String {
     format!(
         "{}, and run `SELECT pg_drop_replication_slot('{name}')`.",
-        open_psql(leader)
+        open_psql_advice(leader)
     )
 }
 
-pub(super) fn open_psql(leader: &str) -> String {
+pub(super) fn open_psql_advice(leader: &str) -> String {
     format!("Open psql as the superuser on the leader, {leader} (sudo -u postgres psql)")
 }
 

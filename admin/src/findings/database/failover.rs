@@ -13,7 +13,7 @@ use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 
 use super::disks;
 use crate::findings::facts::Facts;
-use crate::findings::text::listed;
+use crate::findings::text::format_names;
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     facts.database.iter().filter_map(finding).collect()
@@ -70,7 +70,7 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
         is_possible &= !reporting("api", "ok").is_empty();
         causes.push(format!(
             "Patroni can't reach the Kubernetes API from {}",
-            listed(&cut_off)
+            format_names(&cut_off)
         ));
         steps.push(
             "Start the Kubernetes API server, or restore the network to it. Keep all database pods running until then.",
@@ -89,7 +89,10 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
         is_possible &= online.iter().any(|it| {
             matches!(it.state, ServerState::Standby { .. }) && !down.contains(&it.name.as_str())
         });
-        causes.push(format!("Patroni does not respond on {}", listed(&down)));
+        causes.push(format!(
+            "Patroni does not respond on {}",
+            format_names(&down)
+        ));
         steps.push(
             "Where Patroni does not respond, run `sudo systemctl restart holdfast-patroni`, or restart the container. \
              Do this while etcd works, on one server at a time.",
@@ -99,7 +102,7 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
     if !unmonitored.is_empty() {
         causes.push(format!(
             "the monitor of etcd and Patroni has stopped on {}",
-            listed(&unmonitored)
+            format_names(&unmonitored)
         ));
         steps.push(
             "Where the monitor has stopped, run `sudo systemctl restart holdfast-database-monitor`, or restart the \

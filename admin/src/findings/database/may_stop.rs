@@ -18,7 +18,7 @@ use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use super::failover::{etcd_members, reported};
 use super::{LAG_LIMIT_BYTES, may_confirm_commits};
 use crate::findings::facts::Facts;
-use crate::findings::text::listed;
+use crate::findings::text::format_names;
 use crate::status::cluster::database_status;
 
 /// The effects of a stop on the database.
@@ -208,5 +208,5 @@ const fn is_offline(server: &ServerProbe) -> bool {
 }
 
 fn names(servers: &[&ServerProbe]) -> String {
-    listed(&Vec::from_iter(servers.iter().map(|it| &it.name)))
+    format_names(&Vec::from_iter(servers.iter().map(|it| &it.name)))
 }

@@ -7,16 +7,16 @@ use holdfast_admin_api::units::duration;
 use crate::findings::facts::Facts;
 
 /// Age at which an open transaction is reported. It is longer than most backups take.
-const LIMIT_MS: u64 = 3_600_000;
+const MAX_AGE_MS: u64 = 3_600_000;
 /// The same limit as a number of later transactions. It applies if PostgreSQL hides the session's
 /// start time from Holdfast.
-const LIMIT_TRANSACTIONS: u64 = 1_000_000;
+const MAX_LATER_TRANSACTIONS: u64 = 1_000_000;
 
 pub(crate) fn finding(facts: &Facts) -> Option<Finding> {
     let oldest = facts.records.as_ref().ok()?.oldest_transaction.as_ref()?;
     let age = match (oldest.age_ms, oldest.later_transactions) {
-        (Some(age_ms), _) if age_ms > LIMIT_MS => format!("for {}", duration(age_ms / 1000)),
-        (None, later) if later > LIMIT_TRANSACTIONS => format!("during {later} others"),
+        (Some(age_ms), _) if age_ms > MAX_AGE_MS => format!("for {}", duration(age_ms / 1000)),
+        (None, later) if later > MAX_LATER_TRANSACTIONS => format!("during {later} others"),
         _ => return None,
     };
     let (pid, user, application) = (oldest.pid, &oldest.user, &oldest.application);

@@ -14,7 +14,7 @@ use crate::findings::facts::Facts;
 
 /// Maximum age of the recovery point. It is longer than the delay that a database failover or a
 /// change of workers causes.
-const LIMIT_MS: u64 = 30_000;
+const MAX_LAG_MS: u64 = 30_000;
 
 const NEXT_STEP: &str = "`holdfast admin worker list` in that region shows the progress or the error of the worker \
                          `journal`. Meanwhile, take a backup with `holdfast admin metadata backup --to FILE`.";
@@ -44,7 +44,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
 fn finding(facts: &Facts, journal: &RegionJournal) -> Option<Finding> {
     let region = &journal.region;
     let (code, cause, risk) = match journal.recovery_point().age_ms {
-        Some(age_ms) if age_ms > LIMIT_MS => (
+        Some(age_ms) if age_ms > MAX_LAG_MS => (
             Code::RecoveryPointOld,
             format!(
                 "the metadata journal in region {region} is {} behind the database",
@@ -53,7 +53,7 @@ fn finding(facts: &Facts, journal: &RegionJournal) -> Option<Finding> {
             "If the database is lost, this region's drives can't bring back the newer changes. Space that these \
              changes freed is not reclaimed meanwhile.",
         ),
-        None if facts.now_ms.abs_diff(journal.since_ms) > LIMIT_MS => (
+        None if facts.now_ms.abs_diff(journal.since_ms) > MAX_LAG_MS => (
             Code::NoRecoveryPoint,
             match journal.gap {
                 0 => {

@@ -21,7 +21,7 @@ const RUNBOOK: &str = "The runbook \"A lost database\" has the command's other o
 
 /// The evidence that the database has lost rows.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Losses {
+pub(crate) struct LossEvidence {
     points: Vec<RestorePoint>,
     /// See [`Metadata::incomplete_restore_points`].
     incomplete: BTreeSet<(String, String)>,
@@ -31,7 +31,7 @@ pub(crate) struct Losses {
     used_node: Option<String>,
 }
 
-impl Losses {
+impl LossEvidence {
     pub(crate) async fn read(metadata: &Metadata) -> Result<Self, MetadataError> {
         let mut losses = Self {
             points: metadata.restore_points().await?,
@@ -71,7 +71,7 @@ pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
             if losses.hold == Some(Hold::Promoted) {
                 explain_promotion(finding);
             }
-            offer_point(losses, finding);
+            recommend_restore_point(losses, finding);
         } else if !losses.points.is_empty()
             && (finding.code == Code::SpaceLow || is_full && is_unwritable(finding.code))
         {
@@ -83,7 +83,7 @@ pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
 
 /// Reports a restore point that is incomplete in every region. One region's drives are enough to
 /// recover a point.
-fn incomplete_points(facts: &Facts, losses: &Losses) -> Option<Finding> {
+fn incomplete_points(facts: &Facts, losses: &LossEvidence) -> Option<Finding> {
     let regions = BTreeSet::from_iter(facts.drives.iter().map(|it| it.region.to_string()));
     let name = losses.points.iter().map(RestorePoint::name).find(|name| {
         let lacks = |region: &String| losses.incomplete.contains(&(region.clone(), name.clone()));
@@ -125,10 +125,14 @@ fn explain_promotion(finding: &mut Finding) {
 
 /// Rewrites the finding about a pending restore, so that it names the best restore point to
 /// recover.
-fn offer_point(losses: &Losses, finding: &mut Finding) {
+fn recommend_restore_point(losses: &LossEvidence, finding: &mut Finding) {
     let open = losses.points.iter().filter(|it| it.is_open);
-    let Some(point) = open.min_by_key(|it| (it.cause == Cause::Replaced, !it.cause.needs_naming()))
-    else {
+    let Some(point) = open.min_by_key(|it| {
+        (
+            it.cause == Cause::Replaced,
+            !it.cause.needs_explicit_discard(),
+        )
+    }) else {
         return;
     };
     let (name, time) = (point.name(), rfc3339(point.taken_ms));

@@ -12,9 +12,9 @@ use crate::status::sampled::Sampled;
 
 /// Timeout of a probe. A hung server makes each probe take this long, and the pause between probes
 /// is a multiple of that time.
-const PROBE_LIMIT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a caller waits for a probe: half of the second that Kubernetes gives a health check.
-const WAIT: Duration = Duration::from_millis(500);
+const PROBE_WAIT: Duration = Duration::from_millis(500);
 /// Maximum age of a usable sample. It is longer than the pause between probes.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
@@ -37,10 +37,10 @@ pub(crate) async fn sampled_write_stop(
 ) -> Option<&'static str> {
     let metadata = metadata.clone();
     let query = async move {
-        let probe = metadata.probe_database(PROBE_LIMIT).await;
+        let probe = metadata.probe_database(PROBE_TIMEOUT).await;
         Ok::<_, !>(probe.as_ref().and_then(write_stop))
     };
-    let stop = sample.get(WAIT, query).await;
+    let stop = sample.get(PROBE_WAIT, query).await;
     stop.filter(|_| sample.age() < Some(MAX_AGE))
 }
 

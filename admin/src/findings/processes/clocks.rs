@@ -9,7 +9,7 @@ use holdfast_admin_api::units::duration;
 use holdfast_metadata::cluster::ProcessRole;
 
 use crate::findings::facts::Facts;
-use crate::status::outcomes::clocks::{REFUSING_MS, Skew, skews};
+use crate::status::outcomes::clocks::{MAX_SIGNATURE_SKEW_MS, Skew, skews};
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let all = facts
@@ -28,7 +28,7 @@ fn finding(facts: &Facts, skew: &Skew<'_>) -> Finding {
             Warning,
             "It has left its load balancer, so the other gateways take its requests.",
         )
-    } else if is_gateway && skew.by_ms > REFUSING_MS {
+    } else if is_gateway && skew.offset_ms > MAX_SIGNATURE_SKEW_MS {
         (Critical, "S3 requests fail with 403 RequestTimeTooSkewed.")
     } else {
         (
@@ -51,7 +51,7 @@ fn finding(facts: &Facts, skew: &Skew<'_>) -> Finding {
             "the clock on {} ({}) is {} {direction} {reference}",
             facts.machine_of(&process.name),
             process.admin_address,
-            duration((skew.by_ms + 30_000) / 60_000 * 60)
+            duration((skew.offset_ms + 30_000) / 60_000 * 60)
         ),
         risk,
         format!(

@@ -10,7 +10,7 @@ use holdfast_admin_api::status::cluster::ProcessStatus;
 use holdfast_metadata::cluster::ClusterProcess;
 
 use crate::findings::facts::Facts;
-use crate::findings::text::listed;
+use crate::findings::text::format_names;
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let rows = facts.online_processes();
@@ -27,7 +27,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
 /// Returns whether a node that looks offline is on a machine that is known to be running. That is
 /// so if one process reaches the node while another is cut off from it. It is also so if a process
 /// on the node's own machine sends heartbeats but can't reach the node.
-pub(crate) fn is_running_unreached(facts: &Facts, node: &str) -> bool {
+pub(crate) fn is_running_but_unreachable(facts: &Facts, node: &str) -> bool {
     /// Maximum age of a heartbeat. A process reports being cut off only after a longer time than
     /// this, so a heartbeat that reached the node can't date from before the node's failure.
     const RECENT_MS: u64 = 10_000;
@@ -65,7 +65,7 @@ fn finding(facts: &Facts, process: &ProcessStatus, nodes: Vec<String>) -> Findin
         }
         _ => "Its background work can't use those drives.",
     });
-    let (machine, names) = (facts.machine_of(&process.name), listed(&nodes));
+    let (machine, names) = (facts.machine_of(&process.name), format_names(&nodes));
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
     let finding = Finding::new(
         Warning,

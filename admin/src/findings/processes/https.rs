@@ -10,7 +10,7 @@ use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 
 use crate::findings::facts::Facts;
-use crate::findings::text::listed;
+use crate::findings::text::format_names;
 use crate::settings::https::Expiry;
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -55,7 +55,7 @@ fn expiring(facts: &Facts, processes: &[&ClusterProcess]) -> Option<Finding> {
         Code::HttpsCertificateExpiring,
         format!(
             "the HTTPS certificate of {} {}",
-            listed(&servers),
+            format_names(&servers),
             expiry.text
         ),
         match expiry.is_invalid {
@@ -77,7 +77,7 @@ fn plain(processes: &[&ClusterProcess]) -> Option<Finding> {
         Finding::new(
             Warning,
             Code::HttpsMissing,
-            format!("other gateways serve HTTPS, but not {}", listed(&plain)),
+            format!("other gateways serve HTTPS, but not {}", format_names(&plain)),
             "HTTPS clients fail there, and other clients send their data unencrypted.",
             "Set [tls] there and restart. In a cluster from cluster init, run \
              `holdfast cluster init --https fullchain.pem privkey.pem` and install those machines again.",
@@ -96,7 +96,7 @@ fn outdated(processes: &[&ClusterProcess]) -> Option<Finding> {
         Finding::new(
             Warning,
             Code::HttpsCertificateOutdated,
-            format!("the latest HTTPS certificate has not reached {}", listed(&failures)),
+            format!("the latest HTTPS certificate has not reached {}", format_names(&failures)),
             "Clients get the previous certificate there.",
             "Check the data folder there, and that the admin listeners of the others can be reached. It retries by itself.",
         )

@@ -94,7 +94,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
                     validity.describe()
                 ),
                 "All peer certificates expire with it, which stops the cluster.",
-                format!("Run `holdfast admin certs replace begin` {WHERE}"),
+                format!("Run `holdfast admin certs replace begin` {FOLDER_HINT}"),
             ));
             // Skip the certificates that expire with the authority, because renewal does not help
             // them.
@@ -132,7 +132,7 @@ fn expiring_certificate(
     own: &CertificateStatus,
 ) -> Option<Finding> {
     let advice = if own.is_renewable {
-        format!("No worker has renewed it. Run `holdfast admin certs renew` {WHERE}")
+        format!("No worker has renewed it. Run `holdfast admin certs renew` {FOLDER_HINT}")
     } else {
         "Check its issuer, such as cert-manager or the pod's container `credentials`.".to_owned()
     };
@@ -166,7 +166,9 @@ fn no_renewer(facts: &Facts, own: &CertificateStatus) -> Option<Finding> {
             Code::NoCertificateRenewal,
             "peer certificates are not renewed: no running worker has loaded a renewer.pem",
             "The cluster stops when they expire.",
-            format!("Once the workers run this version, run `holdfast admin certs renew` {WHERE}"),
+            format!(
+                "Once the workers run this version, run `holdfast admin certs renew` {FOLDER_HINT}"
+            ),
         )
     })
 }
@@ -176,7 +178,7 @@ fn running(facts: &Facts) -> impl Iterator<Item = &ClusterProcess> {
     seen.filter(|it| it.may_serve()).map(|it| &it.process)
 }
 
-const WHERE: &str =
+const FOLDER_HINT: &str =
     "in the folder that contains holdfast-cluster or holdfast-certs, and follow its instructions.";
 
 const DAY: u64 = 86_400;

@@ -15,8 +15,8 @@ use holdfast_metadata::cluster::{ProcessRole, RequestFailure, ServiceReport};
 use holdfast_types::Region;
 
 use crate::findings::facts::Facts;
-use crate::findings::text::listed;
-use crate::status::outcomes::{Reports, explains, is_everywhere};
+use crate::findings::text::format_names;
+use crate::status::outcomes::{Reports, affects_all_gateways, explains};
 
 /// A process's name and report.
 type Reporter<'a> = (&'a str, &'a ServiceReport);
@@ -67,7 +67,7 @@ pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
 /// Corrects `readiness` with the findings about failing requests. The status must not say that
 /// requests work while they fail at all gateways of `region`. If only some gateways fail, that is
 /// added as a reason, and the store still counts as ready.
-pub(crate) fn observed(
+pub(crate) fn with_request_failures(
     mut readiness: Readiness,
     findings: &[Finding],
     region: &Region,
@@ -103,7 +103,10 @@ impl Facts {
 
 /// Returns the failures behind a finding, each with the name of its process. Empty unless the
 /// finding is about failing reads or writes.
-pub(crate) fn failures_behind(facts: &Facts, finding: &Finding) -> Vec<(String, RequestFailure)> {
+pub(crate) fn underlying_failures(
+    facts: &Facts,
+    finding: &Finding,
+) -> Vec<(String, RequestFailure)> {
     if !matches!(finding.code, Code::ReadsFailing | Code::WritesFailing) {
         return Vec::new();
     }
@@ -142,10 +145,11 @@ fn requests(
             affects_clients |= !(failure.is_probe && report.has_left_balancer);
         }
     }
-    let commonest = commonest(&failures).filter(|_| is_unexplained)?;
+    let most_common = most_common(&failures).filter(|_| is_unexplained)?;
     let gateways = count_gateways(facts, reporters);
     let all = Vec::from_iter(failures.iter().map(|it| it.1));
-    let extent = (!is_everywhere(&all, gateways)).then(|| share(failures.len(), gateways));
+    let extent =
+        (!affects_all_gateways(&all, gateways)).then(|| describe_extent(failures.len(), gateways));
     let (severity, risk) = match (affects_clients, &extent) {
         (true, None) => (Critical, "Clients get errors or wait."),
         (true, Some(_)) => (Critical, "Clients get errors or wait there."),
@@ -163,7 +167,7 @@ fn requests(
         describe(facts, &failures, gateways)?
     );
     let places = Vec::from_iter(failures.iter().map(|it| facts.location_of(it.0)));
-    let step = next_step(facts, commonest, &listed(&places), extent.is_some());
+    let step = next_step(facts, most_common, &format_names(&places), extent.is_some());
     Some(Finding {
         extent,
         ..Finding::new(severity, code, cause, risk, step)
@@ -207,7 +211,7 @@ fn count_gateways(facts: &Facts, reporters: &[Reporter<'_>]) -> usize {
 }
 
 /// Formats the share of failing gateways, such as `at one of four gateways`.
-fn share(failing: usize, gateways: usize) -> String {
+fn describe_extent(failing: usize, gateways: usize) -> String {
     const WORDS: [&str; 10] = [
         "none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine",
     ];
@@ -246,7 +250,7 @@ fn address(facts: &Facts, reporters: &[Reporter<'_>], region: &Region) -> Option
     ))
 }
 
-fn commonest<'r>(failures: &[(&str, &'r RequestFailure)]) -> Option<&'r RequestFailure> {
+fn most_common<'r>(failures: &[(&str, &'r RequestFailure)]) -> Option<&'r RequestFailure> {
     let all = || failures.iter().map(|it| it.1);
     all().max_by_key(|it| {
         let gateways = all().filter(|other| other.error == it.error).count();
@@ -260,25 +264,25 @@ fn describe(
     failures: &[(&str, &RequestFailure)],
     gateways: usize,
 ) -> Option<String> {
-    let (all, commonest) = (|| failures.iter().map(|it| it.1), commonest(failures)?);
+    let (all, most_common) = (|| failures.iter().map(|it| it.1), most_common(failures)?);
     let places = failures.iter().map(|(name, it)| {
         let noun = if it.is_probe { "probes" } else { "requests" };
         format!("{} ({} % of {noun})", facts.location_of(name), it.percent)
     });
     let extent = match gateways {
         0 | 1 => "on".to_owned(),
-        _ => format!("{}:", share(failures.len(), gateways)),
+        _ => format!("{}:", describe_extent(failures.len(), gateways)),
     };
     let mut text = format!(
         "for {} {extent} {}. The commonest error: {}",
         duration(all().map(|it| it.seconds).max()?),
-        listed(&places.collect::<Vec<_>>()),
-        commonest.error
+        format_names(&places.collect::<Vec<_>>()),
+        most_common.error
     );
     // A report that was fetched directly from a gateway during a database outage has an error but
     // no detailed cause. Use another report's cause then.
     match all().find(|it| !it.cause.is_empty()) {
-        _ if !commonest.cause.is_empty() => text += &format!(" ({})", commonest.cause),
+        _ if !most_common.cause.is_empty() => text += &format!(" ({})", most_common.cause),
         Some(other) => text += &format!("; also: {} ({})", other.error, other.cause),
         None => {}
     }

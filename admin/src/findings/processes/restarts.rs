@@ -9,11 +9,11 @@ use crate::findings::facts::Facts;
 
 /// Minimum number of unclean restarts to report. One or two may be a power cut or an operator's
 /// `kill`.
-const LEAST_RESTARTS: u64 = 3;
+const MIN_RESTARTS: u64 = 3;
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let reports = facts.service_reports().into_iter();
-    let crashing = reports.filter(|(_, (_, it))| it.unclean_restarts >= LEAST_RESTARTS);
+    let crashing = reports.filter(|(_, (_, it))| it.unclean_restarts >= MIN_RESTARTS);
     crashing
         .map(|(process, (region, report))| finding(facts, &process, &region, &report))
         .collect()

@@ -11,7 +11,7 @@ use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_metadata::cluster::{AuditFailure, ClusterProcess};
 
 use crate::findings::facts::Facts;
-use crate::findings::text::{listed, quoted};
+use crate::findings::text::{format_names, quoted};
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let audit = failures(facts, facts.audit_failure.as_ref(), |it| {
@@ -22,10 +22,10 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     });
     let audit = audit
         .into_iter()
-        .map(|(process, it)| (process, audit_log(&described(facts, process), it)));
+        .map(|(process, it)| (process, audit_log(&process_label(facts, process), it)));
     let kms = kms
         .into_iter()
-        .map(|(process, it)| (process, key_service(&described(facts, process), it)));
+        .map(|(process, it)| (process, key_service(&process_label(facts, process), it)));
     let about_process = |(process, finding): (Option<&str>, Finding)| {
         finding.about(Subject {
             process: process.map(str::to_owned),
@@ -67,14 +67,14 @@ fn providers(facts: &Facts) -> Vec<Finding> {
         for it in reported {
             let entry = by_provider.entry((it.account, &it.name));
             let (_, processes) = entry.or_insert_with(|| (&it.cause, Vec::new()));
-            processes.push(described(facts, process));
+            processes.push(process_label(facts, process));
         }
     }
     let findings = by_provider.into_iter().map(|((account, name), (cause, processes))| {
         Finding::new(
             Warning,
             Code::IdentityProviderFailing,
-            format!("in account {account}, {} can't use OpenID Connect {cause}", listed(&processes)),
+            format!("in account {account}, {} can't use OpenID Connect {cause}", format_names(&processes)),
             "Sign-ins fail, and its tokens are refused within an hour. Existing sessions continue.",
             format!(
                 "Check the provider, the network to it, and its settings in \
@@ -92,7 +92,7 @@ fn slow_database(facts: &Facts) -> Option<Finding> {
         it.slow_database.as_ref()
     });
     let worst = reports.values().max_by_key(|it| it.commit_ms)?;
-    let processes = Vec::from_iter(reports.keys().map(|it| described(facts, *it)));
+    let processes = Vec::from_iter(reports.keys().map(|it| process_label(facts, *it)));
     let finding = Finding::new(
         Warning,
         Code::DatabaseSlow,
@@ -100,7 +100,7 @@ fn slow_database(facts: &Facts) -> Option<Finding> {
             "database server {} is slow: a commit takes {} ms for {}",
             worst.server,
             worst.commit_ms,
-            listed(&processes)
+            format_names(&processes)
         ),
         "Writes are slow, and get SlowDown under load.",
         "Check the disk and the load of that server and of its synchronous standbys, and the network to them.",
@@ -135,7 +135,7 @@ fn failures<'f, F>(
     failures
 }
 
-fn described(facts: &Facts, process: Option<&str>) -> String {
+fn process_label(facts: &Facts, process: Option<&str>) -> String {
     process.map_or_else(
         || "this process".to_owned(),
         |it| facts.describe_process(it),

@@ -11,7 +11,7 @@ use holdfast_admin_api::units::count;
 use holdfast_types::Region;
 
 use crate::findings::facts::Facts;
-use crate::findings::text::listed;
+use crate::findings::text::format_names;
 
 /// Adds the results of the count over all regions to `findings`. Its finding about unreadable
 /// objects goes first, and replaces the census's finding about unreadable blobs. It also adds
@@ -28,13 +28,13 @@ pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
         // Offline drives have findings of their own.
         let mut drives = facts.drives.iter().filter(|it| it.region == *region);
         if *region != facts.region && drives.all(|it| it.state.readable()) {
-            findings.push(reduced(region, *blobs));
+            findings.push(reduced_redundancy(region, *blobs));
         }
     }
 }
 
 /// Describes the effect of an offline region on reads.
-pub(crate) fn reads_without(facts: &Facts, region: &Region) -> String {
+pub(crate) fn read_risk_without(facts: &Facts, region: &Region) -> String {
     let only_there = format!("Objects that are stored only in {region} can't be read");
     match facts.availability().map(|it| &it.unreadable) {
         Some(found) if found.objects > 0 => format!("{only_there}."),
@@ -56,7 +56,10 @@ fn unreadable(facts: &Facts, found: &UnreadableView) -> Option<Finding> {
             format!("`holdfast admin region plan {region} --list` lists the objects."),
         ),
         None if all.len() > 1 => (
-            format!("too few fragments are reachable in {}", listed(&names)),
+            format!(
+                "too few fragments are reachable in {}",
+                format_names(&names)
+            ),
             "`holdfast admin verify` there checks the affected objects.".to_owned(),
         ),
         None => (
@@ -76,7 +79,7 @@ fn unreadable(facts: &Facts, found: &UnreadableView) -> Option<Finding> {
     Some(finding.about(only.map(Subject::region).unwrap_or_default()))
 }
 
-fn reduced(region: &Region, blobs: u64) -> Finding {
+fn reduced_redundancy(region: &Region, blobs: u64) -> Finding {
     let finding = Finding::new(
         Warning,
         Code::RedundancyReduced,

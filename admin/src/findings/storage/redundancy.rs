@@ -14,9 +14,9 @@ use holdfast_workers::Risk;
 use holdfast_workers::healing::verify::Depth;
 
 use crate::findings::facts::{Background, Facts};
-use crate::findings::text::listed;
+use crate::findings::text::format_names;
 
-const KEEP_DRIVES: &str = "Take no other drive or node offline meanwhile.";
+const KEEP_ONLINE_ADVICE: &str = "Take no other drive or node offline meanwhile.";
 
 pub(crate) fn findings(facts: &Facts, has_database: bool) -> Vec<Finding> {
     let Some(background) = &facts.background else {
@@ -71,7 +71,7 @@ pub(super) fn readability(facts: &Facts, region: &Region) -> String {
     let has_lost_none = facts.records.as_ref().is_ok_and(|it| it.lost_versions == 0);
     let readable = if risk.unreadable() + risk.unknown > 0 {
         return "Some objects can't be read.".to_owned();
-    } else if is_in_doubt(facts, background) {
+    } else if is_census_unreliable(facts, background) {
         return "It is not known whether all objects are readable.".to_owned();
     } else if !can_read || !has_lost_none {
         "The remaining drives hold enough fragments of every blob.".to_owned()
@@ -88,7 +88,7 @@ pub(super) fn readability(facts: &Facts, region: &Region) -> String {
 
 /// Returns whether the census may be wrong. It trusts the metadata and the drives, which is unsafe
 /// after a rollback of either or after damage was found.
-fn is_in_doubt(facts: &Facts, background: &Background) -> bool {
+fn is_census_unreliable(facts: &Facts, background: &Background) -> bool {
     let mut records = facts.records.iter();
     records.any(|it| it.reconcile_pending_since_ms.is_some() || !it.rolled_back.is_empty())
         || damage(background).is_some()
@@ -119,7 +119,7 @@ fn census(facts: &Facts, background: &Background) -> Option<Finding> {
         .filter(|_| !background.is_risk_outdated);
     match risk {
         Some(risk) if risk.at_risk() > 0 && (blocked > 0 || !has_offline_drives) => {
-            Some(reduced(risk, blocked))
+            Some(reduced_redundancy(risk, blocked))
         }
         _ if has_offline_drives => None,
         Some(risk) => misplaced(risk),
@@ -129,7 +129,7 @@ fn census(facts: &Facts, background: &Background) -> Option<Finding> {
             "redundancy is being counted after a start or a drive change",
             "It is not known yet whether every object has all its fragments.",
             format!(
-                "Wait for the worker `census`: `holdfast admin worker list` shows it. {KEEP_DRIVES}"
+                "Wait for the worker `census`: `holdfast admin worker list` shows it. {KEEP_ONLINE_ADVICE}"
             ),
         )),
     }
@@ -153,13 +153,13 @@ fn unreadable(facts: &Facts, risk: &Risk) -> Option<Finding> {
     })
 }
 
-fn reduced(risk: &Risk, blocked: u64) -> Finding {
+fn reduced_redundancy(risk: &Risk, blocked: u64) -> Finding {
     let mut cause = format!(
         "fragments of {} are missing or damaged",
         count(risk.at_risk(), "blob")
     );
     let mut next_step =
-        format!("Wait for repair: `holdfast admin repair status --watch`. {KEEP_DRIVES}");
+        format!("Wait for repair: `holdfast admin repair status --watch`. {KEEP_ONLINE_ADVICE}");
     if blocked > 0 {
         cause.push_str(&format!(
             ", and repair can't rebuild {}",
@@ -185,7 +185,7 @@ fn misplaced(risk: &Risk) -> Option<Finding> {
             ),
             "An outage of one zone or node can make these objects unreadable.",
             format!(
-                "Wait for the worker `spread`: `holdfast admin worker list` shows it. {KEEP_DRIVES}"
+                "Wait for the worker `spread`: `holdfast admin worker list` shows it. {KEEP_ONLINE_ADVICE}"
             ),
         )
     })
@@ -219,7 +219,7 @@ fn underprotected(facts: &Facts, background: &Background) -> Option<Finding> {
         "Such objects can be lost in a failure that their policy survives.",
         format!(
             "Wait for the worker `re-encode`, which needs a finished upgrade and all drives of the layout: \
-             `holdfast admin worker list` shows it. {KEEP_DRIVES}"
+             `holdfast admin worker list` shows it. {KEEP_ONLINE_ADVICE}"
         ),
     ))
 }
@@ -245,10 +245,10 @@ fn rolled_back(facts: &Facts) -> Option<Finding> {
             Code::DriveRolledBack,
             format!(
                 "drives were rolled back to an earlier state: {}",
-                listed(&places)
+                format_names(&places)
             ),
             "Recent fragments may be missing there.",
-            format!("Wait until the worker `inventory` has checked them. {KEEP_DRIVES}"),
+            format!("Wait until the worker `inventory` has checked them. {KEEP_ONLINE_ADVICE}"),
         )
         .about(Subject {
             nodes,
@@ -267,7 +267,7 @@ fn unchecked(facts: &Facts, background: &Background) -> Option<Finding> {
         Finding::new(
             Warning,
             Code::RedundancyUnknown,
-            format!("the inventory could not check the folders of {}", listed(&places)),
+            format!("the inventory could not check the folders of {}", format_names(&places)),
             "Files may be missing there.",
             "Check these disks and the logs of their processes, then run `holdfast admin worker run inventory`.",
         )

@@ -10,7 +10,7 @@ use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_types::{Drive, DriveId, DriveState};
 
 use crate::findings::facts::Facts;
-use crate::findings::text::{listed, quoted};
+use crate::findings::text::{format_names, quoted};
 
 /// The slow drives of one node.
 #[derive(Default)]
@@ -55,7 +55,7 @@ fn finding(facts: &Facts, slow: &SlowNode<'_>) -> Option<Finding> {
     let (host, source, network) = match facts.is_cluster {
         true => (
             format!(" on node {node}"),
-            format!(" from {}", listed(&observers)),
+            format!(" from {}", format_names(&observers)),
             ", and the node's load and network",
         ),
         false => Default::default(),
@@ -69,7 +69,7 @@ fn finding(facts: &Facts, slow: &SlowNode<'_>) -> Option<Finding> {
     } else {
         let named = match folders.len() {
             1 => format!("drive {}{host} is", first.path),
-            _ => format!("drives {}{host} are", listed(&folders)),
+            _ => format!("drives {}{host} are", format_names(&folders)),
         };
         (
             Code::DriveSlow,

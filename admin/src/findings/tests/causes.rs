@@ -9,8 +9,8 @@ use holdfast_metadata::recovery::journal::{JournalState, JournalStatus, Position
 use holdfast_types::{Drive, DriveState};
 
 use super::{Facts, NOW_MS, cluster, evaluate, leader, machines, refused, region, serve};
-use crate::findings::causes::grouped;
-use crate::findings::processes::requests::observed;
+use crate::findings::causes::group_by_cause;
+use crate::findings::processes::requests::with_request_failures;
 
 /// A name, a change of the facts, the codes of each group, and a part of the first finding's cause and next step.
 type Case = (&'static str, fn(&mut Facts), &'static str, &'static str);
@@ -19,7 +19,7 @@ fn check(healthy: fn() -> Facts, cases: &[Case]) {
     for (name, change, expected, part) in cases {
         let mut facts = healthy();
         change(&mut facts);
-        let findings = grouped(&facts, evaluate(&facts));
+        let findings = group_by_cause(&facts, evaluate(&facts));
         assert_eq!(outline(&findings), *expected, "{name}: {findings:#?}");
         let text = format!("{} | {}", findings[0].cause, findings[0].next_step);
         assert!(text.contains(part), "{name}: {text}");
@@ -228,7 +228,7 @@ fn the_status_says_that_requests_fail_only_if_they_do_at_all_gateways() {
         };
         let findings = evaluate(&facts);
         assert_eq!(findings[0].severity, Severity::Critical);
-        let ready = observed(ready, &findings, &facts.region);
+        let ready = with_request_failures(ready, &findings, &facts.region);
         (ready.reads, ready.writes, findings[0].extent.clone())
     };
     let extent = Some("at one of four gateways".to_owned());
@@ -270,6 +270,6 @@ fn every_runbook_exists() {
         );
     }
     let finding = Finding::new(Severity::Warning, Code::DriveOffline, "", "", "");
-    let runbook = grouped(&serve(), vec![finding]).remove(0).runbook;
+    let runbook = group_by_cause(&serve(), vec![finding]).remove(0).runbook;
     assert_eq!(runbook.as_deref(), Some("docs/runbooks/dead-drive.md"));
 }

@@ -64,7 +64,7 @@ enum Stage {
     #[default]
     Unranked,
     Ranked(u8),
-    Left,
+    LeftBalancer,
 }
 
 impl Stage {
@@ -72,14 +72,14 @@ impl Stage {
         match (self, has_better_peer) {
             (_, false) => Self::Ranked(rank),
             (Self::Ranked(_), true) => Self::Unranked,
-            (Self::Unranked | Self::Left, true) => Self::Left,
+            (Self::Unranked | Self::LeftBalancer, true) => Self::LeftBalancer,
         }
     }
 
     const fn rank(self) -> Option<u8> {
         match self {
             Self::Ranked(rank) => Some(rank),
-            Self::Unranked | Self::Left => None,
+            Self::Unranked | Self::LeftBalancer => None,
         }
     }
 }
@@ -99,20 +99,24 @@ impl BalancerCheck {
             state.last_check = Some(Instant::now());
         }
         HealthView {
-            healthy: state.stage != Stage::Left,
+            healthy: state.stage != Stage::LeftBalancer,
             rank: state.stage.rank(),
         }
     }
 
     fn is_in_use(&self) -> bool {
         let last_check = self.state.lock().last_check;
-        last_check.is_some_and(|it| it.elapsed() < IN_USE_FOR)
+        last_check.is_some_and(|it| it.elapsed() < BALANCER_IDLE_TIMEOUT)
     }
 
     fn publish(&self, next: Stage, better_peer: Option<&str>) {
         let mut state = self.state.lock();
-        self.has_left.store(next == Stage::Left, Ordering::Relaxed);
-        match (state.stage == Stage::Left, next == Stage::Left) {
+        self.has_left
+            .store(next == Stage::LeftBalancer, Ordering::Relaxed);
+        match (
+            state.stage == Stage::LeftBalancer,
+            next == Stage::LeftBalancer,
+        ) {
             (false, true) => tracing::warn!(
                 better_peer,
                 "failing the load balancer's check, because another gateway can serve more: /readyz has the reasons"
@@ -150,7 +154,7 @@ impl GatewayFront {
                     .stage
                     .next(rank, better.is_some());
                 if rank == BEST_RANK && self.balancer.has_left.load(Ordering::Relaxed) {
-                    self.facts.requests.forget_probes();
+                    self.facts.requests.clear_probes();
                 }
                 self.balancer.publish(next, better);
             }
@@ -257,7 +261,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const PEERS_INTERVAL: Duration = Duration::from_secs(15);
 /// How long after its last check a balancer is assumed to use this gateway: twice the check
 /// interval of cloud load balancers.
-const IN_USE_FOR: Duration = Duration::from_secs(60);
+const BALANCER_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of peers to query. When a failure affects all gateways, each would otherwise
 /// query all the others.
 const MAX_PEERS: usize = 8;

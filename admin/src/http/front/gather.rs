@@ -37,7 +37,7 @@ const ALL: &[ProcessRole] = &[ProcessRole::Gateway, ProcessRole::Worker];
 
 impl GatewayFront {
     /// Returns the combined response, or `None` if the route is not one that combines responses.
-    pub(super) async fn gathered(
+    pub(super) async fn gather_from_peers(
         &self,
         route: &Route,
         head: &Parts,

@@ -27,7 +27,7 @@ use crate::catalog::AdminFacts;
 use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::status::cluster::successors::without_replaced;
 use crate::status::outcomes::clocks::skews;
-use crate::status::sampled::QUERY_LIMIT;
+use crate::status::sampled::QUERY_TIMEOUT;
 
 /// The query of `/healthz` that returns a [`PeerReport`]. It needs no signature, because checking a
 /// signature needs the database.
@@ -50,7 +50,7 @@ pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
     let mut gateways: Vec<ProcessHeartbeat> = Vec::new();
     loop {
         sleep(health.probe_interval()).await;
-        let rows = timeout(QUERY_LIMIT, metadata.processes()).await;
+        let rows = timeout(QUERY_TIMEOUT, metadata.processes()).await;
         let rows = rows.ok().and_then(Result::ok);
         let is_current = rows.is_some();
         if let Some(rows) = &rows {
@@ -62,11 +62,11 @@ pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
             if (!is_current || row.seen_ms_ago > HEARTBEAT_TIMEOUT_MS / 2)
                 && requests.len() < MAX_FETCHED
             {
-                requests.push(timeout(QUERY_LIMIT, fetch(&facts, &row.process)));
+                requests.push(timeout(QUERY_TIMEOUT, fetch(&facts, &row.process)));
             }
         }
         let reports = join_all(requests).await;
-        *health.fetched.lock() = reports.into_iter().flatten().flatten().collect();
+        *health.fetched_reports.lock() = reports.into_iter().flatten().flatten().collect();
         check_region(&facts, &rows.unwrap_or_default());
     }
 }
@@ -80,13 +80,15 @@ fn check_region(facts: &AdminFacts, rows: &[ProcessHeartbeat]) {
         let report = direct.get(&process.name).map(|it| &it.1).or(heartbeat);
         report.filter(|_| process.role == ProcessRole::Gateway && *region == facts.region)
     });
-    facts.requests.note_gateways(&Vec::from_iter(reports));
+    facts
+        .requests
+        .record_gateway_reports(&Vec::from_iter(reports));
 }
 
 fn check_own_clock(facts: &AdminFacts, rows: &[ProcessHeartbeat], database_ms: u64) {
     let health = &facts.requests;
     let mut skews = skews(rows, database_ms).into_iter();
-    let is_wrong = skews.any(|it| it.process.name == health.name && it.should_leave());
+    let is_wrong = skews.any(|it| it.process.name == health.name && it.should_leave_balancer());
     if is_wrong && !health.has_wrong_clock.load(Ordering::Relaxed) {
         tracing::warn!(
             "this machine's clock is far from those of the other machines: synchronise it"

@@ -25,9 +25,9 @@ pub struct WaitingFront {
 
 impl WaitingFront {
     fn reason(&self) -> String {
-        match self.since.elapsed() < NORMAL_START {
+        match self.since.elapsed() < NORMAL_STARTUP_TIME {
             true => format!("{STARTING}, and is waiting for the metadata database"),
-            false => WAITING.to_owned(),
+            false => WAITING_MESSAGE.to_owned(),
         }
     }
 }
@@ -63,7 +63,7 @@ impl AdminService for WaitingFront {
 }
 
 /// Duration of a normal start: enough to connect to a distant leader and migrate the schema.
-const NORMAL_START: Duration = Duration::from_secs(20);
+const NORMAL_STARTUP_TIME: Duration = Duration::from_secs(20);
 
-const WAITING: &str = "this process is waiting for the metadata database: check that PostgreSQL \
+const WAITING_MESSAGE: &str = "this process is waiting for the metadata database: check that PostgreSQL \
                        runs and has a leader. The process's log has the connection error";

@@ -30,13 +30,13 @@ pub(super) fn name(
 ) -> Result<NewObject, CommandError> {
     let key = match key {
         Some(key) => key,
-        None => ObjectKey::parse(&timed_name(now_ms)).map_err(command_error)?,
+        None => ObjectKey::parse(&timestamped_name(now_ms)).map_err(command_error)?,
     };
     Ok(NewObject { bucket, key })
 }
 
 /// Returns a name such as `holdfast-metadata-20130524T000000Z-007.image`.
-fn timed_name(now_ms: u64) -> String {
+fn timestamped_name(now_ms: u64) -> String {
     let seconds = Timestamp::from_ms(now_ms).iso8601();
     let seconds = seconds.split('.').next().unwrap_or_default();
     let (seconds, ms) = (seconds.replace(['-', ':'], ""), now_ms % 1000);
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_backup_is_named_by_its_time() {
         assert_eq!(
-            timed_name(1_369_353_600_007),
+            timestamped_name(1_369_353_600_007),
             "holdfast-metadata-20130524T000000Z-007.image"
         );
     }

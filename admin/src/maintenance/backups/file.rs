@@ -13,7 +13,7 @@ use crate::maintenance::orders::CommandError;
 
 /// Serializes the final renames. If concurrent backups have the same target, the first succeeds and
 /// the others fail instead of overwriting it.
-static RENAMING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+static RENAME_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Checks that `file` is an absolute path and does not exist yet.
 pub(super) fn check(file: &Path) -> Result<(), CommandError> {
@@ -65,7 +65,7 @@ impl Backups {
         // Only the flush reports a failure of the last write.
         file.flush().await.map_err(failed)?;
         file.sync_all().await.map_err(failed)?;
-        let _guard = RENAMING.lock().await;
+        let _guard = RENAME_LOCK.lock().await;
         check(target)?;
         let named = spawn_blocking(move || new.finish()).await;
         named.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;

@@ -40,13 +40,13 @@ pub struct Backups {
     pub clock: Arc<dyn Clock>,
     /// Background maintenance, used to reach the drives and to start the inventory after a restore
     /// is confirmed.
-    pub upkeep: Arc<Maintenance>,
+    pub maintenance_control: Arc<Maintenance>,
 }
 
 impl Backups {
     /// Returns each drive's file store for the manifests that locate backups in buckets.
     pub(super) fn file_stores(&self) -> Vec<Arc<dyn FileStore>> {
-        self.upkeep
+        self.maintenance_control
             .drives
             .host
             .file_stores(FileStoreFolder::Backups)
@@ -59,7 +59,7 @@ impl Backups {
         keep: Duration,
     ) -> Result<BackupView, CommandError> {
         let backups = self.clone();
-        let taken = tokio::spawn(async move { backups.take_now(target, keep).await });
+        let taken = tokio::spawn(async move { backups.run_backup(target, keep).await });
         taken
             .await
             .map_err(|died| CommandError::Failed(died.to_string()))?
@@ -70,7 +70,7 @@ impl Backups {
         let backups = self.metadata.backups().await.map_err(command_error)?;
         let held = self
             .metadata
-            .held_by(&backups)
+            .bytes_held_by_backups(&backups)
             .await
             .map_err(command_error)?;
         let pending = self
@@ -106,7 +106,7 @@ impl Backups {
     /// or `None` if no restore is pending.
     pub(super) async fn confirm(
         &self,
-        named: &[String],
+        points_to_discard: &[String],
     ) -> Result<Option<Vec<RestorePoint>>, CommandError> {
         let pending = self
             .metadata
@@ -128,17 +128,21 @@ impl Backups {
         }
         let confirmed = self
             .metadata
-            .confirm_discarding(named)
+            .confirm_discarding(points_to_discard)
             .await
             .map_err(command_error)?;
         // Start the inventory now, so that orphans are found before its next scheduled run.
-        if let Err(error) = self.upkeep.order("inventory", WorkerCommand::Run).await {
+        if let Err(error) = self
+            .maintenance_control
+            .order("inventory", WorkerCommand::Run)
+            .await
+        {
             tracing::debug!("can't start the inventory now, so it runs on its schedule: {error}");
         }
         Ok(confirmed)
     }
 
-    async fn take_now(
+    async fn run_backup(
         &self,
         target: BackupTarget,
         keep: Duration,

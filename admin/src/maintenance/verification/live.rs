@@ -16,12 +16,12 @@ pub struct LiveVerification(Arc<Mutex<Inner>>);
 struct Inner {
     /// `None` once the process is stopping, because the verifier's handles must be released then.
     verifier: Option<Verifier>,
-    last: Option<Attempt>,
+    last: Option<VerificationRun>,
     task: TaskSet<(), (), JoinError>,
 }
 
 /// A verification that is running or has ended.
-struct Attempt {
+struct VerificationRun {
     depth: Depth,
     watch: Watch,
     stop: CancellationToken,
@@ -57,7 +57,7 @@ impl LiveVerification {
         }
         let verifier = inner.verifier.clone()?;
         let (watch, stop) = (Watch::new(), CancellationToken::new());
-        inner.last = Some(Attempt {
+        inner.last = Some(VerificationRun {
             depth,
             watch: watch.clone(),
             stop: stop.clone(),

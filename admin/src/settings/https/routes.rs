@@ -103,7 +103,7 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
     }
     let done = format!("saved the certificate {}", pair.fingerprint);
     https
-        .adopt(Replacement { pair, set_ms })
+        .save_and_serve(Replacement { pair, set_ms })
         .await
         .map_err(AdminError::internal)?;
     crate::http::route::done(done)

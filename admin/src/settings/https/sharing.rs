@@ -26,11 +26,11 @@ use crate::http::peer::{ForwardError, send_over};
 
 impl Https {
     /// Lets other processes fetch the replacement from the listener of `service`.
-    pub fn shared_by(&self, service: Arc<dyn AdminService>) -> Arc<dyn AdminService> {
+    pub fn with_peer_endpoint(&self, service: Arc<dyn AdminService>) -> Arc<dyn AdminService> {
         // Without a peer certificate, `admit` would accept every local client.
         let peers = self.peers.clone().filter(|_| self.peer_wire().is_some());
         match self.tls().zip(peers) {
-            Some((tls, peers)) => Arc::new(Sharing {
+            Some((tls, peers)) => Arc::new(CertificateService {
                 tls,
                 peers,
                 service,
@@ -66,7 +66,7 @@ impl Https {
         for row in rows.iter().take(MAX_SOURCES) {
             let address = &row.process.admin_address;
             failure = match timeout(TIMEOUT, self.fetch(address)).await {
-                Ok(Ok(replacement)) => self.adopt(replacement).await.err(),
+                Ok(Ok(replacement)) => self.save_and_serve(replacement).await.err(),
                 Ok(Err(cause)) => Some(format!("{address}: {cause}")),
                 Err(_) => Some(format!("{address}: not responding")),
             };
@@ -93,14 +93,14 @@ impl Https {
     }
 }
 
-struct Sharing {
+struct CertificateService {
     tls: Tls,
     peers: PeerIdentity,
     service: Arc<dyn AdminService>,
 }
 
 #[boxed]
-impl AdminService for Sharing {
+impl AdminService for CertificateService {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         if head.uri.path() != PATH {

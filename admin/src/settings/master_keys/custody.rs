@@ -38,7 +38,7 @@ pub(super) struct StoreState {
     pub(super) holders: Vec<ShareDrive>,
     /// Drives that the metadata does not know, such as after a restore. They are read but never
     /// written.
-    pub(super) strangers: Vec<ShareDrive>,
+    pub(super) unrecorded_drives: Vec<ShareDrive>,
     /// The master keys that the metadata lists, with the blobs and secrets that each protects.
     pub(super) known: Vec<MasterKeyUse>,
     /// Whether the upgrade is finished, so that no older release can open the store. Older releases
@@ -54,7 +54,7 @@ pub(super) struct KeyStorage {
     pub(super) file: PathBuf,
     /// Whether the key file is inside one of the drive folders of `holdfast server`. The file then
     /// counts as being on a drive's disk, even while that drive is offline.
-    pub(super) is_file_beside_drive: bool,
+    pub(super) is_file_in_drive_folder: bool,
     /// The ids of the environment's keys.
     pub(super) supplied: BTreeSet<String>,
     /// The *kept* keys, newest first: all keys that the environment does not supply.
@@ -62,7 +62,7 @@ pub(super) struct KeyStorage {
 }
 
 /// One pass of a [`KeyStorage`]. All its steps block on the disks.
-pub(super) struct Pass<'a> {
+pub(super) struct ResharePass<'a> {
     pub(super) storage: &'a mut KeyStorage,
     store: &'a StoreState,
     scan: ShareScan,
@@ -74,8 +74,8 @@ impl KeyStorage {
     pub(super) fn gather<'a>(
         &'a mut self,
         store: &'a StoreState,
-    ) -> Result<Pass<'a>, MasterKeysError> {
-        let all = [&store.strangers[..], &store.holders[..]].concat();
+    ) -> Result<ResharePass<'a>, MasterKeysError> {
+        let all = [&store.unrecorded_drives[..], &store.holders[..]].concat();
         let scan = ShareScan::take(self.cluster, &all);
         let known = |key: &MasterKey| store.use_of(key.id().as_str());
         let is_retired = |key: &MasterKey| known(key).is_some_and(|it| it.retired);
@@ -111,7 +111,7 @@ impl KeyStorage {
         }
         self.keys.sort_by_key(is_retired);
         let newest = scan.sets.first().map(|it| &it.header);
-        Ok(Pass {
+        Ok(ResharePass {
             plan: SharePlan::new(&store.shape, newest),
             storage: self,
             store,
@@ -130,7 +130,7 @@ impl StoreState {
     }
 }
 
-impl Pass<'_> {
+impl ResharePass<'_> {
     /// Returns whether some shares belong to a key that the store uses but lacks. The missing
     /// shares may be on offline drives.
     pub(super) fn awaits_drives(&self) -> bool {
@@ -141,9 +141,9 @@ impl Pass<'_> {
     }
 
     /// Ensures that the drives hold a set with all keys. Returns the set if it survives the
-    /// promised loss. If too few drives work for that, it returns `None`, but with `may_fall_short`
+    /// promised loss. If too few drives work for that, it returns `None`, but with `allow_degraded`
     /// it still writes a set to those that work.
-    pub(super) fn share(&self, may_fall_short: bool) -> Option<SetHeader> {
+    pub(super) fn share(&self, allow_degraded: bool) -> Option<SetHeader> {
         let mut holders = self.store.holders.clone();
         holders.retain(|it| self.scan.drives.contains_key(&it.id));
         holders.sort_by_key(|it| it.id);
@@ -151,7 +151,7 @@ impl Pass<'_> {
         loop {
             let wanted = self.new_header(holders.iter().map(|it| it.id).collect());
             let is_enough = holders.len() >= wanted.threshold + wanted.may_lose;
-            if holders.len() < wanted.threshold || !(is_enough || may_fall_short) {
+            if holders.len() < wanted.threshold || !(is_enough || allow_degraded) {
                 return None;
             }
             let (set, results) = match self.matching_set(&wanted, is_enough) {
@@ -214,7 +214,7 @@ impl Pass<'_> {
     }
 
     /// Erases the shares and key file copies that the set `current` makes obsolete, and updates the
-    /// key file. `current` is the result of [`Pass::share`].
+    /// key file. `current` is the result of [`ResharePass::share`].
     pub(super) fn finish(&self, current: Option<&SetHeader>) -> Result<(), MasterKeysError> {
         let (storage, file) = (&*self.storage, &self.storage.file);
         let is_safe = current.is_some() || storage.keys.is_empty();
@@ -222,7 +222,7 @@ impl Pass<'_> {
             self.erase_from_drives(current);
         }
         let in_file = file::read(file)?;
-        if !in_file.iter().all(|it| self.is_covered(it.id().as_str())) {
+        if !in_file.iter().all(|it| self.is_erasable(it.id().as_str())) {
             // The operator has just added a key, which the next pass gathers.
             return Ok(());
         }
@@ -259,12 +259,12 @@ impl Pass<'_> {
     fn erase_from_drives(&self, current: Option<&SetHeader>) {
         let is_obsolete = |set: &&SetHeader| {
             let is_abandoned =
-                |key: &str| self.store.use_of(key).is_none() && self.scan.is_useless(set);
+                |key: &str| self.store.use_of(key).is_none() && self.scan.is_unrecoverable(set);
             Some(*set) != current
                 && set
                     .keys
                     .iter()
-                    .all(|it| self.is_covered(it) || is_abandoned(it))
+                    .all(|it| self.is_erasable(it) || is_abandoned(it))
         };
         let sets = self.scan.sets.iter().map(|it| &it.header);
         let obsolete = Vec::from_iter(sets.filter(is_obsolete));
@@ -280,8 +280,8 @@ impl Pass<'_> {
             for name in drive.names.iter().filter(|it| names.contains(it)) {
                 succeeded(&drive.holder, &drive.holder.remove(name));
             }
-            let is_covered = ids(&drive.copy).iter().all(|it| self.is_covered(it));
-            if self.store.is_upgraded && !drive.copy.is_empty() && is_covered {
+            let is_erasable = ids(&drive.copy).iter().all(|it| self.is_erasable(it));
+            if self.store.is_upgraded && !drive.copy.is_empty() && is_erasable {
                 succeeded(&drive.holder, &drive.holder.erase_copy());
             }
         });
@@ -290,7 +290,7 @@ impl Pass<'_> {
     /// Returns whether an old share or copy of this key can be erased: the key is kept or supplied,
     /// or it is retired and unused. Being retired is not enough, because a key that was given up as
     /// lost may still encrypt objects.
-    fn is_covered(&self, key: &str) -> bool {
+    fn is_erasable(&self, key: &str) -> bool {
         let known = self.store.use_of(key);
         self.storage.has(key) || known.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
     }
@@ -318,7 +318,7 @@ impl Pass<'_> {
         let online = self.online();
         let threshold = self.new_header(online.clone()).threshold;
         self.file_disk().is_some_and(|disk| {
-            self.storage.is_file_beside_drive
+            self.storage.is_file_in_drive_folder
                 || (1..threshold).contains(&self.scan.count_on(&disk, &online))
         })
     }
@@ -327,7 +327,7 @@ impl Pass<'_> {
     pub(super) fn coverage(&self) -> Coverage {
         let scan = ShareScan::take(self.storage.cluster, &self.store.holders);
         let mut coverage = scan.coverage(&self.storage.keys);
-        coverage.is_revealed |= self.storage.file.exists() && self.is_file_on_drive();
+        coverage.is_exposed_by_one_disk |= self.storage.file.exists() && self.is_file_on_drive();
         coverage
     }
 }

@@ -9,13 +9,13 @@ use holdfast_metadata::MetadataError;
 use holdfast_sealing::{BadKeyring, MasterKeyId};
 
 /// The environment variable with master keys, comma-separated and newest first.
-pub(super) const VARIABLE: &str = "HOLDFAST_MASTER_KEYS";
+pub(super) const MASTER_KEYS_VARIABLE: &str = "HOLDFAST_MASTER_KEYS";
 
 /// The reason why the master keys can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum MasterKeysError {
     /// The environment variable contains an invalid key.
-    #[error("a key in {VARIABLE}")]
+    #[error("a key in {MASTER_KEYS_VARIABLE}")]
     Variable(#[source] BadKeyring),
     /// The key file can't be read.
     #[error("can't read {}", .0.display())]
@@ -32,15 +32,15 @@ pub enum MasterKeysError {
     EmptyFile(PathBuf),
     /// The first key could not be saved.
     #[error("can't write a master key to {}", .0.display())]
-    Make(PathBuf, #[source] io::Error),
+    Create(PathBuf, #[source] io::Error),
     /// A change of the key file could not be saved.
     #[error("can't write {}", .0.display())]
     Write(PathBuf, #[source] io::Error),
     /// Neither the file nor the drives have the keys that objects need.
     #[error(
         "{} is missing, the drives have no shares of it, and some objects can only be decrypted with its \
-         master keys ({}): if they were in {VARIABLE}, set it again, or else restore the file from a backup. \
-         If they are permanently lost, so are these objects; to start without them, set a new key in {VARIABLE}",
+         master keys ({}): if they were in {MASTER_KEYS_VARIABLE}, set it again, or else restore the file from a backup. \
+         If they are permanently lost, so are these objects; to start without them, set a new key in {MASTER_KEYS_VARIABLE}",
         .0.display(), .1
     )]
     Lost(PathBuf, String),

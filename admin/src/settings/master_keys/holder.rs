@@ -37,7 +37,7 @@ pub(super) struct ShareDrive {
 }
 
 /// The shares and keys found on one drive.
-pub(super) struct Contents {
+pub(super) struct DriveContents {
     pub(super) holder: ShareDrive,
     pub(super) disk: Option<DiskId>,
     /// The names of the drive's share files, including unreadable files.
@@ -55,16 +55,16 @@ impl From<FoundDrive> for ShareDrive {
 }
 
 impl ShareDrive {
-    pub(super) fn read(&self) -> io::Result<Contents> {
+    pub(super) fn read(&self) -> io::Result<DriveContents> {
         let holder = self.clone();
         self.on_volume(move |volume| {
-            let mut names = allow(volume.list(FOLDER), ErrorKind::NotFound)?;
+            let mut names = ignore_error(volume.list(FOLDER), ErrorKind::NotFound)?;
             names.retain(|it| it != GIT_IGNORE);
             let share = |name: &String| {
                 let share = Share::decode(&read(volume, &format!("{FOLDER}/{name}")).ok()?)?;
                 (share.set.file_name() == *name).then_some(share)
             };
-            Ok(Contents {
+            Ok(DriveContents {
                 disk: disk_of(&holder.path).ok(),
                 shares: names.iter().filter_map(share).collect(),
                 copy: file::read(&holder.path.join(COPY)).unwrap_or_default(),
@@ -77,8 +77,8 @@ impl ShareDrive {
     pub(super) fn write(&self, share: &Share) -> io::Result<()> {
         let (name, text) = (share.set.file_name(), share.encode());
         self.on_volume(move |volume| {
-            allow(volume.make_folder(FOLDER), ErrorKind::AlreadyExists)?;
-            allow(create(volume, GIT_IGNORE, "*\n"), ErrorKind::AlreadyExists)?;
+            ignore_error(volume.make_folder(FOLDER), ErrorKind::AlreadyExists)?;
+            ignore_error(create(volume, GIT_IGNORE, "*\n"), ErrorKind::AlreadyExists)?;
             create(volume, &name, &text)?;
             sync_folders(volume)
         })
@@ -97,7 +97,7 @@ impl ShareDrive {
         let path = format!("{FOLDER}/{name}");
         self.on_volume(move |volume| {
             let removed = volume.unlink(&path);
-            allow(
+            ignore_error(
                 removed.and_then(|()| volume.sync_folder(FOLDER)),
                 ErrorKind::NotFound,
             )
@@ -158,7 +158,7 @@ fn sync_folders(volume: &dyn Volume) -> io::Result<()> {
 }
 
 /// Treats an error of this `kind` as success.
-fn allow<T: Default>(result: io::Result<T>, kind: ErrorKind) -> io::Result<T> {
+fn ignore_error<T: Default>(result: io::Result<T>, kind: ErrorKind) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == kind => Ok(T::default()),
         other => other,

@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 
 pub use self::alone::KeyLocations;
 use super::custody::KeyStorage;
-use super::error::{KeyChangeError, MasterKeysError, VARIABLE, error_chain, failed};
+use super::error::{KeyChangeError, MASTER_KEYS_VARIABLE, MasterKeysError, error_chain, failed};
 use super::file::{read, write};
 use super::plan::ShapeSource;
 use super::survey::Coverage;
@@ -44,7 +44,7 @@ pub struct MasterKeys {
     /// The drives that have been offline long enough to count as lost.
     pub(super) lost_drives: parking_lot::Mutex<BTreeSet<DriveId>>,
     /// The lock that serializes commands.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// In a cluster, the keys in use that this process lacks.
     missing: Option<watch::Sender<Vec<String>>>,
 }
@@ -76,7 +76,7 @@ impl MasterKeys {
             from_environment,
             metadata: metadata.clone(),
             clock: Arc::clone(clock),
-            changing: Mutex::new(()),
+            change_lock: Mutex::new(()),
             missing: Some(watch::Sender::default()),
         })
     }
@@ -85,7 +85,7 @@ impl MasterKeys {
     /// keys in use that this process lacks.
     pub fn follow(&self, in_use: MasterKeysInUse) {
         let before = self.keyring.wrapping().ok();
-        self.keyring.wrap_by(in_use.wraps);
+        self.keyring.set_wrapping_key(in_use.wraps);
         if let Ok(now) = self.keyring.wrapping()
             && before.is_none_or(|before| before.id() != now.id())
         {
@@ -106,7 +106,7 @@ impl MasterKeys {
     /// process is not ready while there is any.
     pub fn missing(&self) -> Vec<String> {
         if !self.is_in_cluster() && self.keys().is_empty() {
-            return vec![alone::awaiting_drives(&self.file)];
+            return vec![alone::missing_drives_message(&self.file)];
         }
         let missing = self.missing.as_ref().map(|it| it.borrow().clone());
         missing
@@ -141,18 +141,18 @@ impl MasterKeys {
         &self,
         server: &dyn ShapeSource,
     ) -> Result<MasterKeyId, KeyChangeError> {
-        let _guard = self.changing.lock().await;
+        let _guard = self.change_lock.lock().await;
         if self.is_in_cluster() {
             return Err(KeyChangeError::Refused(format!(
                 "in a cluster, each gateway and worker has its own copy of the master keys. \
-                 Generate a new key (openssl rand -base64 32), put it first in {VARIABLE} on \
+                 Generate a new key (openssl rand -base64 32), put it first in {MASTER_KEYS_VARIABLE} on \
                  each of them, and restart them one at a time. The key is used as soon as all \
                  have it; `holdfast admin master-key list` shows which processes lack it"
             )));
         }
         if !self.from_environment.is_empty() {
             return Err(KeyChangeError::Refused(format!(
-                "the newest master key comes from {VARIABLE}: put a new key first in that \
+                "the newest master key comes from {MASTER_KEYS_VARIABLE}: put a new key first in that \
                  variable and restart"
             )));
         }
@@ -165,7 +165,7 @@ impl MasterKeys {
         server: &dyn ShapeSource,
         id: &MasterKeyId,
     ) -> Result<(), KeyChangeError> {
-        let _guard = self.changing.lock().await;
+        let _guard = self.change_lock.lock().await;
         if self.keyring.wrapping().is_ok_and(|key| key.id() == id) {
             return Err(KeyChangeError::Refused(format!(
                 "{id} is the newest master key: create another first with `holdfast admin \
@@ -180,7 +180,7 @@ impl MasterKeys {
         }
         if self.from_environment.contains(id) {
             return Err(KeyChangeError::Refused(format!(
-                "{id} comes from {VARIABLE}: remove it from that variable, restart, and then \
+                "{id} comes from {MASTER_KEYS_VARIABLE}: remove it from that variable, restart, and then \
                  retire it"
             )));
         }
@@ -224,7 +224,7 @@ impl MasterKeys {
 
     /// Gives up a key that is permanently lost. The data that it encrypts stays unreadable, and no
     /// process waits for the key.
-    pub(super) async fn give_up(&self, id: &MasterKeyId) -> Result<(), KeyChangeError> {
+    pub(super) async fn declare_lost(&self, id: &MasterKeyId) -> Result<(), KeyChangeError> {
         let is_here = self.keyring.keys().iter().any(|key| key.id() == id);
         let given_up = match is_here {
             true => Ok(false),
@@ -261,14 +261,14 @@ fn configured_keys(
 }
 
 pub(super) fn environment_keys() -> Result<Vec<MasterKey>, MasterKeysError> {
-    let variable = std::env::var(VARIABLE).ok().map(Zeroizing::new);
+    let variable = std::env::var(MASTER_KEYS_VARIABLE).ok().map(Zeroizing::new);
     from_variable(variable.as_ref().map_or("", |text| text))
 }
 
 /// Creates the first key and saves it in the file.
 fn create_first_key(file: &Path, clock: &Arc<dyn Clock>) -> Result<MasterKey, MasterKeysError> {
     let keys = [MasterKey::random(clock.now_ms())];
-    write(file, &keys).map_err(|error| MasterKeysError::Make(file.to_owned(), error))?;
+    write(file, &keys).map_err(|error| MasterKeysError::Create(file.to_owned(), error))?;
     tracing::info!(
         "created a master key for encryption in {}: back it up, because encrypted objects can't \
          be read without it",
@@ -280,7 +280,7 @@ fn create_first_key(file: &Path, clock: &Arc<dyn Clock>) -> Result<MasterKey, Ma
 
 fn missing_key_message(key: &str) -> String {
     format!(
-        "master key {key} is in use, but this process does not have it: add it to {VARIABLE} or \
+        "master key {key} is in use, but this process does not have it: add it to {MASTER_KEYS_VARIABLE} or \
          to the master key file, and restart"
     )
 }
@@ -309,7 +309,7 @@ mod tests {
         assert!(from_variable("").unwrap().is_empty());
         let error = error_chain(&from_variable("hush").unwrap_err());
         assert!(
-            error.contains(VARIABLE) && !error.contains("hush"),
+            error.contains(MASTER_KEYS_VARIABLE) && !error.contains("hush"),
             "{error}"
         );
     }

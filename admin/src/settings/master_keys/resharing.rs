@@ -17,7 +17,7 @@ use holdfast_storage_node::folders::FoundDrive;
 use holdfast_types::{Drive, DriveId, Layout};
 use tokio::time::Instant;
 
-use super::error::{VARIABLE, error_chain};
+use super::error::{MASTER_KEYS_VARIABLE, error_chain};
 use super::plan::{ShapeSource, StoreShape, promised_layouts};
 use crate::state::Admin;
 
@@ -42,7 +42,7 @@ impl Admin {
     /// Keeps the shares up to date until the future is dropped. A drive that is offline for
     /// `lost_after` is no longer expected to return.
     #[boxed]
-    pub async fn keep_key_shares(self: Arc<Self>, lost_after: Duration) {
+    pub async fn maintain_key_shares(self: Arc<Self>, lost_after: Duration) {
         let (mut offline_since, mut last, mut due) = (BTreeMap::new(), None, Instant::now());
         loop {
             let drives = self.drives.drives().into_iter();
@@ -90,7 +90,7 @@ impl Admin {
     /// Returns the layout of the weakest stored object, and the highest parity of any object.
     fn stored_layouts(&self) -> Option<(Option<Layout>, u8)> {
         let census = self.risk.borrow();
-        (census.as_ref()).map(|it| (it.weakest.map(|it| it.1), it.most_parity))
+        (census.as_ref()).map(|it| (it.weakest.map(|it| it.1), it.max_parity))
     }
 
     /// Lowers the reported number of survivable drive losses if the master keys survive fewer than
@@ -116,9 +116,9 @@ impl Admin {
                 _ => format!("Without a key file, the master keys survive the loss of any {spares} of the drives."),
             });
         }
-        if coverage.is_revealed {
+        if coverage.is_exposed_by_one_disk {
             let sentence = format!(
-                "A single disk reveals the master keys. {VARIABLE} keeps them off the disks."
+                "A single disk reveals the master keys. {MASTER_KEYS_VARIABLE} keeps them off the disks."
             );
             promise.sentences.push(sentence);
         }

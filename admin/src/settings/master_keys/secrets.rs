@@ -3,11 +3,11 @@
 use holdfast_metadata::identity::{PlainReason, SecretsReport};
 
 /// Maximum number of unusable keys that are named. The others are only counted.
-const NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 /// Returns one line for each problem.
 pub(crate) fn warnings(report: &SecretsReport) -> Vec<String> {
-    let named = report.unreadable.iter().take(NAMED);
+    let named = report.unreadable.iter().take(MAX_NAMED);
     let mut lines: Vec<String> = named.map(ToString::to_string).collect();
     let more = report.unreadable.len() - lines.len();
     if more > 0 {

@@ -10,18 +10,18 @@ use holdfast_sealing::MasterKey;
 use holdfast_storage_node::folders::DiskId;
 use holdfast_types::{ClusterId, DriveId};
 
-use super::holder::{Contents, ShareDrive, in_parallel};
+use super::holder::{DriveContents, ShareDrive, in_parallel};
 use super::share::{SetHeader, ids};
 
 #[derive(Default)]
 pub(super) struct ShareScan {
     /// The drives that responded.
-    pub(super) drives: BTreeMap<DriveId, Contents>,
+    pub(super) drives: BTreeMap<DriveId, DriveContents>,
     /// The sets that were found, newest first.
-    pub(super) sets: Vec<Set>,
+    pub(super) sets: Vec<ShareSet>,
 }
 
-pub(super) struct Set {
+pub(super) struct ShareSet {
     pub(super) header: SetHeader,
     /// The drives that have an undamaged share that was generated for them.
     pub(super) intact: BTreeSet<DriveId>,
@@ -33,12 +33,12 @@ impl ShareScan {
     /// Reads the shares of all `holders`. Blocks on disk I/O.
     pub(super) fn take(cluster: ClusterId, holders: &[ShareDrive]) -> Self {
         let read = in_parallel(holders, ShareDrive::read).into_iter().flatten();
-        let drives: BTreeMap<DriveId, Contents> = read.map(|it| (it.holder.id, it)).collect();
+        let drives: BTreeMap<DriveId, DriveContents> = read.map(|it| (it.holder.id, it)).collect();
         let shares = || {
             let drives = drives.iter();
             drives.flat_map(|(id, it)| it.shares.iter().map(move |share| (*id, share)))
         };
-        let mut sets: Vec<Set> = Vec::new();
+        let mut sets: Vec<ShareSet> = Vec::new();
         for (_, share) in shares() {
             let header = &share.set;
             if header.cluster != cluster || sets.iter().any(|it| it.header == *header) {
@@ -47,7 +47,7 @@ impl ShareScan {
             let of_set = || shares().filter(|it| it.1.set == *header);
             let numbered = BTreeMap::from_iter(of_set().map(|it| (it.1.number, &it.1.bytes[..])));
             let intact = of_set().filter(|it| it.1.drive() == Some(it.0));
-            sets.push(Set {
+            sets.push(ShareSet {
                 header: header.clone(),
                 intact: intact.map(|it| it.0).collect(),
                 keys: header.combine(&Vec::from_iter(numbered)),
@@ -60,7 +60,7 @@ impl ShareScan {
     /// Returns whether a set can never be rebuilt: all its drives have responded, and fewer than
     /// the threshold have its share file, even counting damaged files. A crash while writing a set
     /// leaves it in this state.
-    pub(super) fn is_useless(&self, set: &SetHeader) -> bool {
+    pub(super) fn is_unrecoverable(&self, set: &SetHeader) -> bool {
         let name = set.file_name();
         let holding = self.drives.values().filter(|it| it.names.contains(&name));
         holding.count() < set.threshold && set.drives.iter().all(|it| self.drives.contains_key(it))
@@ -101,7 +101,7 @@ impl ShareScan {
                 && self.most_on_one_disk(&it.drives) >= it.threshold
         };
         Coverage {
-            is_revealed: sources.iter().any(reveals),
+            is_exposed_by_one_disk: sources.iter().any(reveals),
             keys,
             sources,
         }
@@ -114,7 +114,7 @@ pub(super) struct Coverage {
     keys: Vec<String>,
     sources: Vec<Source>,
     /// Whether a single disk is enough to read a key.
-    pub(super) is_revealed: bool,
+    pub(super) is_exposed_by_one_disk: bool,
 }
 
 /// A set of shares or the copies of a key file: any `threshold` of `drives` can rebuild `keys`.

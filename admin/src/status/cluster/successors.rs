@@ -26,7 +26,7 @@ pub(crate) fn without_replaced(rows: &[ProcessHeartbeat]) -> Vec<&ProcessHeartbe
     });
     let has_taken_an_address = |new: &ProcessHeartbeat| {
         rows.iter()
-            .any(|old| replaces(new, old) && !have_one_folder(new, old))
+            .any(|old| replaces(new, old) && !have_same_folder(new, old))
     };
     let mut newcomers = remaining.clone();
     newcomers.retain(|it| !has_taken_an_address(it));
@@ -34,7 +34,7 @@ pub(crate) fn without_replaced(rows: &[ProcessHeartbeat]) -> Vec<&ProcessHeartbe
     // Each newcomer takes the place of the last process that died before it.
     remaining.sort_by_key(|it| it.seen_ms_ago);
     for new in newcomers {
-        if let Some(at) = remaining.iter().position(|old| stands_in_for(new, old)) {
+        if let Some(at) = remaining.iter().position(|old| is_substitute_for(new, old)) {
             remaining.remove(at);
         }
     }
@@ -58,21 +58,25 @@ pub(super) fn replaces(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
 /// machines have the same id, so `new` must also have started after `old` died.
 fn is_restart(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
     let start_ms_ago = folder(new).map(|it| it.held_ms.saturating_add(new.seen_ms_ago));
-    have_one_folder(new, old) && follows(new, start_ms_ago, old)
+    have_same_folder(new, old) && started_after(new, start_ms_ago, old)
 }
 
 /// Returns whether `new` first joined the cluster after `old` died, and was not deployed together
 /// with it.
-fn stands_in_for(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
+fn is_substitute_for(new: &ProcessHeartbeat, old: &ProcessHeartbeat) -> bool {
     let began_ms_ago = first_start_ms_ago(new);
     let starts = began_ms_ago.zip(first_start_ms_ago(old));
-    follows(new, began_ms_ago, old)
+    started_after(new, began_ms_ago, old)
         && starts.is_none_or(|(new, old)| new.abs_diff(old) > STARTED_TOGETHER_MS)
 }
 
 /// Returns whether `old` is dead, and `new` has the same role and region and began after the last
 /// heartbeat of `old`.
-fn follows(new: &ProcessHeartbeat, began_ms_ago: Option<u64>, old: &ProcessHeartbeat) -> bool {
+fn started_after(
+    new: &ProcessHeartbeat,
+    began_ms_ago: Option<u64>,
+    old: &ProcessHeartbeat,
+) -> bool {
     old.seen_ms_ago > HEARTBEAT_LIMIT_MS
         && began_ms_ago.is_some_and(|it| it < old.seen_ms_ago)
         && new.process.role == old.process.role
@@ -83,7 +87,7 @@ fn first_start_ms_ago(row: &ProcessHeartbeat) -> Option<u64> {
     folder(row).map(|it| it.age_ms.saturating_add(row.seen_ms_ago))
 }
 
-fn have_one_folder(a: &ProcessHeartbeat, b: &ProcessHeartbeat) -> bool {
+fn have_same_folder(a: &ProcessHeartbeat, b: &ProcessHeartbeat) -> bool {
     folder(a).zip(folder(b)).is_some_and(|(a, b)| a.id == b.id)
 }
 

@@ -10,16 +10,16 @@ use holdfast_s3::sigv4::MAX_CLOCK_SKEW_SECS;
 use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 
 /// Tolerated clock difference. It is longer than a failover can delay a heartbeat.
-const TOLERATED_MS: u64 = 60_000;
+const TOLERATED_SKEW_MS: u64 = 60_000;
 /// Signatures are refused beyond this difference.
-pub(crate) const REFUSING_MS: u64 = MAX_CLOCK_SKEW_SECS * 1000;
+pub(crate) const MAX_SIGNATURE_SKEW_MS: u64 = MAX_CLOCK_SKEW_SECS * 1000;
 /// The difference at which a gateway leaves its load balancer, before it would refuse signatures.
-const LEAVING_MS: u64 = REFUSING_MS * 2 / 3;
+const LEAVE_BALANCER_SKEW_MS: u64 = MAX_SIGNATURE_SKEW_MS * 2 / 3;
 
 /// A process whose clock differs from the reference.
 pub(crate) struct Skew<'a> {
     pub(crate) process: &'a ClusterProcess,
-    pub(crate) by_ms: u64,
+    pub(crate) offset_ms: u64,
     pub(crate) is_ahead: bool,
     /// Whether a majority of the clocks agree. If not, the reference is the database's clock, and
     /// either side may be wrong.
@@ -27,8 +27,8 @@ pub(crate) struct Skew<'a> {
 }
 
 impl Skew<'_> {
-    pub(crate) const fn should_leave(&self) -> bool {
-        self.has_majority && self.by_ms >= LEAVING_MS
+    pub(crate) const fn should_leave_balancer(&self) -> bool {
+        self.has_majority && self.offset_ms >= LEAVE_BALANCER_SKEW_MS
     }
 }
 
@@ -49,15 +49,15 @@ pub(crate) fn skews(rows: &[ProcessHeartbeat], database_ms: u64) -> Vec<Skew<'_>
     let majority_ms = times.get(times.len() / 2).copied().filter(|median| {
         let near = times
             .iter()
-            .filter(|it| it.abs_diff(*median) <= TOLERATED_MS);
+            .filter(|it| it.abs_diff(*median) <= TOLERATED_SKEW_MS);
         near.count() * 2 > times.len()
     });
     let reference_ms = majority_ms.unwrap_or(database_ms);
     let all = clocks.into_values().map(|(process, time_ms)| Skew {
         process,
-        by_ms: time_ms.abs_diff(reference_ms),
+        offset_ms: time_ms.abs_diff(reference_ms),
         is_ahead: time_ms > reference_ms,
         has_majority: majority_ms.is_some(),
     });
-    all.filter(|it| it.by_ms > TOLERATED_MS).collect()
+    all.filter(|it| it.offset_ms > TOLERATED_SKEW_MS).collect()
 }

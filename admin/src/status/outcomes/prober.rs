@@ -22,7 +22,7 @@ use super::RequestHealth;
 
 /// Timeout of a probe step. Overload alone does not reach it, because a gateway refuses requests
 /// before they would wait this long.
-const LIMIT: Duration = Duration::from_secs(15);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of probes per round after a failure. A balancer may send only some connections to a
 /// broken server, so single probes would mostly succeed and end the streak.
 const PROBES_AFTER_FAILURE: usize = 16;
@@ -52,10 +52,10 @@ impl Prober {
     /// Runs the probes. Never returns.
     #[boxed]
     pub async fn run(self) {
-        tokio::join!(self.follow_gateway(), self.follow_address());
+        tokio::join!(self.run_gateway_probes(), self.run_address_probes());
     }
 
-    async fn follow_gateway(&self) {
+    async fn run_gateway_probes(&self) {
         let window = self.health.window;
         let (mut data_probed, mut is_failing) = (Instant::now(), false);
         loop {
@@ -76,7 +76,7 @@ impl Prober {
             // The drive probe costs syncs on several drives, so it runs rarely while nothing fails.
             if write.is_ok() && (is_failing || data_probed.elapsed() >= window) {
                 data_probed = Instant::now();
-                match timeout(LIMIT, self.data.run()).await {
+                match timeout(PROBE_TIMEOUT, self.data.run()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(DataFault::Read(cause))) => {
                         read = Err(Fault::new("the drives can't be read", &cause))
@@ -94,7 +94,7 @@ impl Prober {
         }
     }
 
-    async fn follow_address(&self) {
+    async fn run_address_probes(&self) {
         let Some(url) = &self.shared else {
             return;
         };
@@ -143,10 +143,15 @@ async fn step<E: std::fmt::Display>(
     error: &str,
     work: impl Future<Output = Result<(), E>>,
 ) -> Result<(), Fault> {
-    let result = timeout(LIMIT, work).await.map_err(|_| timed_out(error))?;
+    let result = timeout(PROBE_TIMEOUT, work)
+        .await
+        .map_err(|_| timed_out(error))?;
     result.map_err(|cause| Fault::new(error, &cause))
 }
 
 fn timed_out(error: &str) -> Fault {
-    Fault::new(error, &format!("no response in {} s", LIMIT.as_secs()))
+    Fault::new(
+        error,
+        &format!("no response in {} s", PROBE_TIMEOUT.as_secs()),
+    )
 }

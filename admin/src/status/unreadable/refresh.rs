@@ -7,11 +7,11 @@
 use super::search::Search;
 use super::{Availability, readable_ids};
 use crate::state::Admin;
-use crate::status::sampled::{MAX_AGE, QUERY_LIMIT};
+use crate::status::sampled::{MAX_AGE, QUERY_TIMEOUT};
 
 impl Admin {
     /// Returns the count for the drives' current state, or `None` until there is one. Takes at most
-    /// [`QUERY_LIMIT`].
+    /// [`QUERY_TIMEOUT`].
     pub(crate) async fn availability(&self) -> Option<Availability> {
         let (source, drives) = (&self.findings.availability, self.drives_of_all_regions());
         let is_one_region = drives.iter().all(|it| it.region == self.facts.region);
@@ -31,7 +31,7 @@ impl Admin {
                 .await
                 .map(Some)
         };
-        let last = source.last.get(QUERY_LIMIT, query).await;
+        let last = source.last.get(QUERY_TIMEOUT, query).await;
         // An old count may still report unreadable objects, but it can't prove that all objects are
         // readable.
         let is_recent = source.last.age() <= Some(MAX_AGE);

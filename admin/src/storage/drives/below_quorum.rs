@@ -9,7 +9,7 @@
 use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, DriveId};
 
-use super::set::{DriveSet, not_recorded};
+use super::set::{DriveSet, recording_error};
 use crate::maintenance::orders::CommandError;
 
 impl DriveSet {
@@ -19,7 +19,7 @@ impl DriveSet {
     }
 
     /// Refuses a removal that would leave the journal with too few drives to restart.
-    pub(super) fn check_journal_can_spare(&self, drive: DriveId) -> Result<(), CommandError> {
+    pub(super) fn check_journal_quorum_without(&self, drive: DriveId) -> Result<(), CommandError> {
         let journal = self.metadata.journal_status();
         if journal.is_none_or(|it| !it.indispensable.contains(&drive)) {
             return Ok(());
@@ -46,9 +46,9 @@ impl DriveSet {
         self.host.open(new).await?;
         self.host.set_draining(new.id, true);
         let recorded = async {
-            self.continue_without(old).await?;
+            self.resume_journal_without(old).await?;
             let recorded = self.metadata.upsert_drives(vec![new.clone()]).await;
-            recorded.map_err(not_recorded)
+            recorded.map_err(recording_error)
         };
         let recorded = recorded.await;
         match recorded {
@@ -59,7 +59,7 @@ impl DriveSet {
     }
 
     /// Lets the journal commit again without the dead drive.
-    pub(super) async fn continue_without(&self, dead: DriveId) -> Result<(), CommandError> {
+    pub(super) async fn resume_journal_without(&self, dead: DriveId) -> Result<(), CommandError> {
         let Err(reason) = self.metadata.continue_journal_without(dead).await else {
             tracing::warn!(drive = %dead, "the metadata journal continues without a drive that was declared dead");
             return Ok(());

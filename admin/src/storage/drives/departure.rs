@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_erasure::forecast::what_if::{Writes, as_if_well};
+use holdfast_erasure::forecast::what_if::{Writes, as_if_healthy};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::Policy;
@@ -27,7 +27,7 @@ pub(super) struct Departure {
     /// All drives, as if they were healthy and in use.
     before: Vec<Drive>,
     /// The drives that stay in use, in their current state.
-    staying: Vec<Drive>,
+    remaining: Vec<Drive>,
 }
 
 impl Departure {
@@ -36,7 +36,7 @@ impl Departure {
         mut drives: Vec<Drive>,
         leaving: &[DriveId],
     ) -> Result<Self, CommandError> {
-        let before = drives.iter().map(as_if_well).collect();
+        let before = drives.iter().map(as_if_healthy).collect();
         let records = metadata.drive_records().await.map_err(failed)?;
         let in_use = records.iter().filter(|it| it.duty == DriveDuty::InUse);
         let in_use: BTreeSet<DriveId> = in_use.map(|it| it.id).collect();
@@ -49,13 +49,13 @@ impl Departure {
             policies: metadata.policies().await.map_err(failed)?,
             region: metadata.region().clone(),
             before,
-            staying: drives,
+            remaining: drives,
         })
     }
 
     /// Adds a drive that is about to join to the drives that stay.
     pub(super) fn with(mut self, new: Drive) -> Self {
-        self.staying.push(new);
+        self.remaining.push(new);
         self
     }
 
@@ -69,7 +69,7 @@ impl Departure {
             if !self.could_write(&policy) {
                 policy.protect = FailureDomain::Drive;
             }
-            if let Some(cause) = self.shortfall(&policy, &self.staying, Writes::Whole) {
+            if let Some(cause) = self.shortfall(&policy, &self.remaining, Writes::Whole) {
                 return Err(CommandError::Conflict(format!(
                     "policy {} can't be met on the remaining drives: {cause}; add a drive or a \
                      node first, or replace the drive with `holdfast admin drive replace`",
@@ -93,10 +93,14 @@ impl Departure {
                 let placement = &set.sample.placement;
                 let is_departing = |it: &&Drive| leaving.contains(&it.id) && set.is_on(it.id);
                 for class in self.before.iter().filter(is_departing).map(|it| &it.class) {
-                    let staying = self.staying.iter().filter(|it| it.class == *class).count();
-                    if staying < placement.drives.len() {
+                    let remaining = self
+                        .remaining
+                        .iter()
+                        .filter(|it| it.class == *class)
+                        .count();
+                    if remaining < placement.drives.len() {
                         return Err(CommandError::Conflict(format!(
-                            "objects are stored as {}, which needs {} drives, and {staying} would be left: convert \
+                            "objects are stored as {}, which needs {} drives, and {remaining} would be left: convert \
                              them first with `holdfast admin bucket reencode BUCKET` for each bucket, or add a drive. \
                              Deleted objects count until their space is freed, which a metadata backup can delay",
                             placement.layout,
@@ -113,10 +117,10 @@ impl Departure {
     /// remaining drives. Those drives are assumed to be healthy: dead drives are removed this way
     /// too, and one failure must not block the removal of another.
     pub(super) fn check_removal(&self) -> Result<(), CommandError> {
-        let after: Vec<Drive> = self.staying.iter().map(as_if_well).collect();
+        let after: Vec<Drive> = self.remaining.iter().map(as_if_healthy).collect();
         let policies = self.policies.iter();
         for policy in policies.filter(|it| self.could_write(it)) {
-            if let Some(cause) = self.shortfall(policy, &after, Writes::Owing) {
+            if let Some(cause) = self.shortfall(policy, &after, Writes::NeedsRepair) {
                 return Err(CommandError::Conflict(format!(
                     "policy {} could not accept writes on the remaining drives: {cause}; add a \
                      drive or a node first, cancel a drain, or change the policy",
@@ -128,7 +132,7 @@ impl Departure {
     }
 
     fn could_write(&self, policy: &Policy) -> bool {
-        let cause = self.shortfall(policy, &self.before, Writes::Owing);
+        let cause = self.shortfall(policy, &self.before, Writes::NeedsRepair);
         cause.is_none()
     }
 
@@ -146,13 +150,13 @@ mod tests {
     #[test]
     fn only_the_pool_of_a_drive_can_hold_up_its_departure() {
         let before = drives_of(&["hdd", "hdd", "hdd", "nvme", "nvme"]);
-        let leaves = |class: &str, staying: &[Drive]| {
+        let leaves = |class: &str, remaining: &[Drive]| {
             let departure = Departure {
                 policies: ["hdd", "nvme", "tape"].map(policy_on).into(),
                 region: before[0].region.clone(),
                 classes: [class.parse().unwrap()].into(),
                 before: before.clone(),
-                staying: staying.to_vec(),
+                remaining: remaining.to_vec(),
             };
             [departure.check_drain(), departure.check_removal()].map(|it| it.is_ok())
         };

@@ -16,7 +16,7 @@ use holdfast_workers::read_members;
 
 use super::host::{DriveHost, ExistingDrives};
 use crate::maintenance::orders::CommandError;
-use crate::storage::nodes::ownership::{Move, moved_drives};
+use crate::storage::nodes::ownership::{MoveConfirmation, moved_drives};
 
 /// The host of the drives on storage nodes.
 pub struct NodeDrives {
@@ -117,7 +117,7 @@ impl DriveHost for NodeDrives {
         }
         let formatted = self
             .store
-            .take_folders(&member, self.cluster, vec![path.clone()]);
+            .format_folders(&member, self.cluster, vec![path.clone()]);
         let formatted = formatted
             .await
             .map_err(|error| CommandError::Conflict(error.to_string()))?;
@@ -143,7 +143,13 @@ impl DriveHost for NodeDrives {
         }
         // Naming the folder of a recorded drive confirms that its disk was moved to this node.
         let shown = std::slice::from_ref(&drive);
-        moved_drives(&self.metadata, &self.store, shown, Move::Confirmed).await?;
+        moved_drives(
+            &self.metadata,
+            &self.store,
+            shown,
+            MoveConfirmation::Confirmed,
+        )
+        .await?;
         Ok(drive)
     }
 
@@ -181,7 +187,7 @@ impl DriveHost for NodeDrives {
     /// for other processes.
     fn file_stores(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         match folder {
-            FileStoreFolder::Backups => self.store.slips(),
+            FileStoreFolder::Backups => self.store.manifest_stores(),
             FileStoreFolder::Metadata | FileStoreFolder::Fence | FileStoreFolder::Journal => {
                 Vec::new()
             }

@@ -22,40 +22,42 @@ use crate::maintenance::orders::{CommandError, RemovalMode};
 pub struct RetireDrives {
     drives: Arc<DriveSet>,
     drain: DrainHandle,
-    gone_after: Duration,
+    lost_after: Duration,
     /// The time at which each drive was first seen unreadable.
-    since: HashMap<DriveId, Instant>,
-    retired: u64,
+    unreadable_since: HashMap<DriveId, Instant>,
+    retired_count: u64,
 }
 
 impl RetireDrives {
-    /// Creates the worker. A drive counts as lost once it has been unreadable for `gone_after`.
-    pub fn new(drives: Arc<DriveSet>, drain: DrainHandle, gone_after: Duration) -> Self {
+    /// Creates the worker. A drive counts as lost once it has been unreadable for `lost_after`.
+    pub fn new(drives: Arc<DriveSet>, drain: DrainHandle, lost_after: Duration) -> Self {
         Self {
             drives,
             drain,
-            gone_after,
-            since: HashMap::new(),
-            retired: 0,
+            lost_after,
+            unreadable_since: HashMap::new(),
+            retired_count: 0,
         }
     }
 
     /// Returns the drives that are empty according to the metadata and have been offline long
     /// enough.
-    fn due(&mut self) -> Vec<DriveId> {
+    fn due_drives(&mut self) -> Vec<DriveId> {
         let now = Instant::now();
-        let before = std::mem::take(&mut self.since);
+        let before = std::mem::take(&mut self.unreadable_since);
         let drives = self.drives.host.drives().into_iter();
-        self.since = drives
+        self.unreadable_since = drives
             .filter(|drive| !drive.state.readable())
             .map(|drive| (drive.id, before.get(&drive.id).copied().unwrap_or(now)))
             .collect();
         let draining = self.drain.status();
-        let lost = self.since.iter();
-        lost.filter(|(_, since)| now.duration_since(**since) >= self.gone_after)
-            .map(|(drive, _)| *drive)
-            .filter(|drive| draining.get(drive).is_some_and(|state| state.is_drained()))
-            .collect()
+        let lost = self.unreadable_since.iter();
+        lost.filter(|(_, unreadable_since)| {
+            now.duration_since(**unreadable_since) >= self.lost_after
+        })
+        .map(|(drive, _)| *drive)
+        .filter(|drive| draining.get(drive).is_some_and(|state| state.is_drained()))
+        .collect()
     }
 }
 
@@ -76,9 +78,9 @@ impl Worker for RetireDrives {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        for drive in self.due() {
+        for drive in self.due_drives() {
             match self.drives.remove(drive, RemovalMode::Drained).await {
-                Ok(_) => self.retired += 1,
+                Ok(_) => self.retired_count += 1,
                 // A fragment was placed on the drive since it was counted. The drain moves it
                 // first.
                 Err(CommandError::Conflict(_) | CommandError::NotFound(_)) => {}
@@ -95,7 +97,7 @@ impl Worker for RetireDrives {
     fn doing(&self) -> String {
         format!(
             "{} replaced drives removed after their data was rebuilt",
-            self.retired
+            self.retired_count
         )
     }
 }

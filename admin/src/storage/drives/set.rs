@@ -30,7 +30,7 @@ use crate::storage::journal_size;
 
 /// How long a removal waits for the journal to move off the drive. It is less than the clients'
 /// timeout.
-const JOURNAL_MOVE: Duration = Duration::from_secs(20);
+const JOURNAL_MOVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Changes the set of drives.
 pub struct DriveSet {
@@ -43,14 +43,14 @@ pub struct DriveSet {
     /// The drives of the metadata journal. `None` with SQLite.
     pub journal: Option<holdfast_workers::recovery::journal::JournalDrives>,
     /// The lock that serializes changes.
-    pub changing: Mutex<()>,
+    pub change_lock: Mutex<()>,
 }
 
 impl DriveSet {
     /// Takes the lock for a change and reloads the set of drives. The change ends when the guard is
     /// dropped.
     async fn begin(&self) -> MutexGuard<'_, ()> {
-        let guard = self.changing.lock().await;
+        let guard = self.change_lock.lock().await;
         self.host.reload().await;
         guard
     }
@@ -66,7 +66,7 @@ impl DriveSet {
             )));
         }
         let added = self.add_and_open(new, None).await?;
-        journal_size::fit(&self.metadata).await;
+        journal_size::resize_after_change(&self.metadata).await;
         Ok(AddedView {
             drive: added.id.to_string(),
             path: added.path,
@@ -109,7 +109,7 @@ impl DriveSet {
                 self.departure(&[id]).await?.with(moved).check_removal()?;
             }
             let recorded = self.metadata.set_drive_class(id, class.clone()).await;
-            recorded.map_err(not_recorded)?;
+            recorded.map_err(recording_error)?;
             tracing::info!(drive = %id, %class, "changed the class of a drive");
         }
         self.host.set_class(id, class).await;
@@ -180,7 +180,7 @@ impl DriveSet {
         };
         let added = match self.interrupted_replacement(&record, new).await? {
             Some(added) if self.stopped_journal().is_some() => {
-                self.continue_without(old).await?;
+                self.resume_journal_without(old).await?;
                 added
             }
             Some(added) => added,
@@ -268,9 +268,9 @@ impl DriveSet {
                 )));
             }
             self.departure(&[drive]).await?.check_removal()?;
-            self.check_journal_can_spare(drive)?;
+            self.check_journal_quorum_without(drive)?;
             if self.stopped_journal().is_some() && !self.state(drive).readable() {
-                self.continue_without(drive).await?;
+                self.resume_journal_without(drive).await?;
             }
             // Keep the drive while a restore point exists. The drain moved only the fragments that
             // the current database knows, and the restore point may need others on this drive. That
@@ -280,7 +280,7 @@ impl DriveSet {
                 self.metadata
                     .check_no_restore_point_needs(&resource)
                     .await
-                    .map_err(not_recorded)?;
+                    .map_err(recording_error)?;
             }
             if let Some(journal) = &self.journal
                 && let files @ 1.. = journal.files_left_on(drive).await
@@ -290,7 +290,11 @@ impl DriveSet {
                      the progress of journal-upkeep"
                 )));
             }
-            if !self.metadata.move_journal_off(drive, JOURNAL_MOVE).await {
+            if !self
+                .metadata
+                .move_journal_off(drive, JOURNAL_MOVE_TIMEOUT)
+                .await
+            {
                 return Err(CommandError::Conflict(format!(
                     "the metadata journal is still moving off drive {drive}: repeat the command in a minute"
                 )));
@@ -318,7 +322,7 @@ impl DriveSet {
             // While the store is read-only, skip the policy check: the operator can't change a
             // policy or delete an object first.
             match self.stopped_journal() {
-                Some(_) => self.continue_without(drive).await?,
+                Some(_) => self.resume_journal_without(drive).await?,
                 None => self.departure(&[drive]).await?.check_removal()?,
             }
             if impact.lost() > 0 {
@@ -416,7 +420,7 @@ impl DriveSet {
 
     async fn record_then_open(&self, drive: &Drive) -> Result<(), CommandError> {
         let recorded = self.metadata.upsert_drives(vec![drive.clone()]);
-        recorded.await.map_err(not_recorded)?;
+        recorded.await.map_err(recording_error)?;
         if let Err(error) = self.host.open(drive).await {
             // Nothing was placed on the drive, so mark it removed. The next attempt formats the
             // folder as a new drive.
@@ -452,7 +456,7 @@ impl DriveSet {
         }
         self.host.set_draining(drive, to == DriveDuty::Draining);
         let _is_local = self.workers.table().wake("drain");
-        journal_size::fit(&self.metadata).await;
+        journal_size::resize_after_change(&self.metadata).await;
         Ok(())
     }
 
@@ -517,7 +521,7 @@ impl DriveSet {
     }
 }
 
-pub(super) fn not_recorded(error: MetadataError) -> CommandError {
+pub(super) fn recording_error(error: MetadataError) -> CommandError {
     match error {
         MetadataError::Conflict(text) => CommandError::Conflict(text),
         _ => failed(error),

@@ -14,7 +14,7 @@ use crate::storage::drives::set::failed;
 
 /// Whether the operator has confirmed that the disks were moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Move {
+pub(crate) enum MoveConfirmation {
     Confirmed,
     Unconfirmed,
 }
@@ -28,7 +28,7 @@ pub(crate) async fn moved_drives(
     metadata: &Metadata,
     store: &RemoteStore,
     reported: &[Drive],
-    confirmation: Move,
+    confirmation: MoveConfirmation,
 ) -> Result<Vec<Drive>, CommandError> {
     let mut records = metadata.drive_records().await.map_err(failed)?;
     records.retain(|record| record.duty != DriveDuty::Removed);
@@ -58,7 +58,7 @@ pub(crate) async fn moved_drives(
                  empty disks and restart it"
             )));
         }
-        if confirmation == Move::Unconfirmed {
+        if confirmation == MoveConfirmation::Unconfirmed {
             return Err(CommandError::Conflict(format!(
                 "{path} on node {node} is drive {id} of node {owner}, or a copy of it: if node {node} is \
                  a clone, give it empty disks and restart it; if the disks were moved to it, add --moved"

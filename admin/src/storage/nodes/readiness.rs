@@ -32,8 +32,8 @@ pub struct NodeReadiness {
     metadata: Metadata,
     nodes: Arc<NodeSet>,
     marks: Option<Marks>,
-    probed: usize,
-    intact: usize,
+    probed_count: usize,
+    intact_count: usize,
     /// By node, the reasons why its missing drives were not replaced. They are not treated as
     /// errors, because an error would delay the next assessments.
     refusals: HashMap<String, Vec<String>>,
@@ -46,8 +46,8 @@ impl NodeReadiness {
             metadata: nodes.metadata.clone(),
             nodes,
             marks,
-            probed: 0,
-            intact: 0,
+            probed_count: 0,
+            intact_count: 0,
             refusals: HashMap::new(),
         }
     }
@@ -56,22 +56,22 @@ impl NodeReadiness {
         let (survey, mut views) = self.nodes.survey(self.marks.as_ref()).await?;
         let unrepaired = survey.unrepaired(&self.nodes.metadata).await?;
         views.retain(is_assessed);
-        let (store, mut intact) = (&self.nodes.store, 0);
+        let (store, mut intact_count) = (&self.nodes.store, 0);
         let reports = Vec::from_iter(views.iter().map(|view| {
             let mut problems = survey.problems(view, *unrepaired.get(&view.node).unwrap_or(&0));
             problems.extend(self.refusals.get(&view.node).into_iter().flatten().cloned());
-            intact += usize::from(problems.is_empty());
+            intact_count += usize::from(problems.is_empty());
             store.assess(view, problems)
         }));
         join_all(reports).await;
-        (self.probed, self.intact) = (views.len(), intact);
+        (self.probed_count, self.intact_count) = (views.len(), intact_count);
         Ok(())
     }
 
     async fn adopt_drives(&self, store: &RemoteStore) -> Result<(), WorkError> {
         // Skip this round while the drives are being changed. A drive that `drive add` has
         // formatted but not yet recorded would look like one to adopt.
-        let Ok(_guard) = self.nodes.upkeep.drives.changing.try_lock() else {
+        let Ok(_guard) = self.nodes.maintenance_control.drives.change_lock.try_lock() else {
             return Ok(());
         };
         let (metadata, cluster) = (&self.nodes.metadata, self.nodes.cluster);
@@ -129,11 +129,13 @@ impl NodeReadiness {
     /// Replaces `old` by `successor`. Without a successor, formats the old drive's folder as a new
     /// drive.
     async fn replace(&self, old: &Drive, successor: Option<&Drive>) -> Result<(), CommandError> {
-        let upkeep = &self.nodes.upkeep;
-        upkeep.drives.check_no_loss(old.id).await?;
+        let maintenance_control = &self.nodes.maintenance_control;
+        maintenance_control.drives.check_no_loss(old.id).await?;
         if let Some(successor) = successor {
-            upkeep.drain_drives(vec![successor.id], false).await?;
-            return upkeep.drain_drives(vec![old.id], true).await;
+            maintenance_control
+                .drain_drives(vec![successor.id], false)
+                .await?;
+            return maintenance_control.drain_drives(vec![old.id], true).await;
         }
         let new = AddDrive {
             path: old.path.clone(),
@@ -141,7 +143,10 @@ impl NodeReadiness {
             shared_disk: false,
             class: None,
         };
-        upkeep.replace_drive(old.id, new).await.map(drop)
+        maintenance_control
+            .replace_drive(old.id, new)
+            .await
+            .map(drop)
     }
 }
 
@@ -171,7 +176,7 @@ impl Worker for NodeReadiness {
         self.adopt_drives(&store).await?;
         match views.iter().any(is_assessed) {
             true => self.assess().await?,
-            false => (self.probed, self.intact) = (0, 0),
+            false => (self.probed_count, self.intact_count) = (0, 0),
         }
         let (drives, mut refusals) = (store.known_drives(), HashMap::new());
         for view in views.iter().filter(|it| it.replaces_empty_drives) {
@@ -187,9 +192,12 @@ impl Worker for NodeReadiness {
     }
 
     fn doing(&self) -> String {
-        match self.probed {
+        match self.probed_count {
             0 => "no storage node has a readiness probe".to_owned(),
-            probed => format!("{} of {probed} storage nodes are intact", self.intact),
+            probed_count => format!(
+                "{} of {probed_count} storage nodes are intact",
+                self.intact_count
+            ),
         }
     }
 }

@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use holdfast_admin_api::units::count;
-use holdfast_erasure::forecast::what_if::{Writes, as_if_well};
+use holdfast_erasure::forecast::what_if::{Writes, as_if_healthy};
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::cluster::{ProcessHeartbeat, ProcessRole};
 use holdfast_metadata::model::Policy;
@@ -36,22 +36,22 @@ const GATEWAY_TIMEOUT_MS: u64 = 15_000;
 /// The time that a gateway needs to notice that a node has stopped: two polls that time out. A
 /// heartbeat from less than this after the node's start may still describe the node's previous run,
 /// so it does not prove that the gateway reaches the node.
-const NOTICED_MS: u64 = 6000;
+const STOP_DETECTION_MS: u64 = 6000;
 
 /// A snapshot of the state of a region's drives.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Survey {
+pub(super) struct DriveSurvey {
     drives: BTreeMap<DriveId, Drive>,
     /// The drives that are being drained or were replaced.
     leaving: HashSet<DriveId>,
     /// The drives that may be intact but are on a node that does not respond.
     offline: HashSet<DriveId>,
     /// The drives that were rolled back and have not been compared with the metadata yet.
-    behind: HashSet<DriveId>,
+    rolled_back: HashSet<DriveId>,
     /// The online nodes that some gateway does not reach, each with that gateway.
-    unreached: BTreeMap<String, String>,
+    unreached_by_gateway: BTreeMap<String, String>,
     /// The nodes that a gateway reaches, but this process does not.
-    unseen: BTreeSet<String>,
+    unreached_by_worker: BTreeSet<String>,
 }
 
 impl NodeSet {
@@ -59,18 +59,18 @@ impl NodeSet {
     pub(super) async fn survey(
         &self,
         marks: Option<&Marks>,
-    ) -> Result<(Survey, Vec<NodeView>), MetadataError> {
-        self.upkeep.drives.host.reload().await;
+    ) -> Result<(DriveSurvey, Vec<NodeView>), MetadataError> {
+        self.maintenance_control.drives.host.reload().await;
         let store = self.store.in_region(self.region.clone());
-        store.look_again().await;
+        store.probe_offline_drives().await;
         let views = Vec::from_iter(store.nodes().into_iter().filter_map(|it| it.1.ok()));
-        let (drives, mut survey) = (store.drives(), Survey::default());
+        let (drives, mut survey) = (store.drives(), DriveSurvey::default());
         let processes = self.metadata.processes().await?;
         for view in &views {
             let mut gateways = processes.iter().filter(|it| self.is_own_gateway(it));
             if let Some(gateway) = gateways.find(|it| !reaches(it, view)) {
                 let name = gateway.process.name.clone();
-                survey.unreached.insert(view.node.clone(), name);
+                survey.unreached_by_gateway.insert(view.node.clone(), name);
             }
         }
         let records = self.metadata.drive_records().await?.into_iter();
@@ -83,13 +83,13 @@ impl NodeSet {
         for drive in drives.iter().filter(|it| survey.offline.contains(&it.id)) {
             let mut gateways = processes.iter().filter(|it| self.is_own_gateway(it));
             if gateways.any(|it| it.process.reaches.contains(&drive.node)) {
-                survey.unseen.insert(drive.node.clone());
+                survey.unreached_by_worker.insert(drive.node.clone());
             }
         }
         if let Some(marks) = marks {
             let readable = drives.iter().filter(|it| it.state.readable());
             let readable = readable.map(|it| it.id).collect();
-            survey.behind.extend(marks.behind_now(readable).await?);
+            survey.rolled_back.extend(marks.behind_now(readable).await?);
         }
         survey.drives = drives.into_iter().map(|it| (it.id, it)).collect();
         Ok((survey, views))
@@ -105,10 +105,10 @@ impl NodeSet {
 
 fn reaches(gateway: &ProcessHeartbeat, node: &NodeView) -> bool {
     gateway.process.reaches.contains(&node.node)
-        && gateway.seen_ms_ago + NOTICED_MS <= node.running_ms
+        && gateway.seen_ms_ago + STOP_DETECTION_MS <= node.running_ms
 }
 
-async fn each_set(
+async fn for_each_set(
     metadata: &Metadata,
     filter: SetFilter,
     mut visit: impl FnMut(&PlacementSet) + Send,
@@ -121,7 +121,7 @@ async fn each_set(
     Ok(())
 }
 
-impl Survey {
+impl DriveSurvey {
     fn is_readable(&self, id: DriveId) -> bool {
         self.drives.get(&id).is_some_and(|it| it.state.readable())
     }
@@ -137,7 +137,7 @@ impl Survey {
                 *blobs.entry(node.to_owned()).or_default() += set.blobs;
             }
         };
-        each_set(metadata, SetFilter::Damaged, &mut add).await?;
+        for_each_set(metadata, SetFilter::Damaged, &mut add).await?;
         // Also count the fragments on dead drives that were replaced. They are queued for repair
         // only after a while, so the scan above misses them.
         let is_dead = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
@@ -148,7 +148,7 @@ impl Survey {
                     add(set);
                 }
             };
-            each_set(metadata, SetFilter::OnDrives(dead), add_new).await?;
+            for_each_set(metadata, SetFilter::OnDrives(dead), add_new).await?;
         }
         Ok(blobs)
     }
@@ -197,7 +197,7 @@ impl Survey {
             id, path, state, ..
         } in own
         {
-            if self.behind.contains(id) {
+            if self.rolled_back.contains(id) {
                 problems.push(format!(
                     "drive {path} has gone back in time, and is being checked"
                 ));
@@ -207,8 +207,8 @@ impl Survey {
                 ));
             }
         }
-        let unreached = self.unreached.get(&node.node);
-        problems.extend(unreached.map(|it| unreached_by(it, "it")));
+        let unreached_by_gateway = self.unreached_by_gateway.get(&node.node);
+        problems.extend(unreached_by_gateway.map(|it| unreached_message(it, "it")));
         if unrepaired > 0 {
             let blobs = count(unrepaired, "blob");
             problems.push(format!("fragments of {blobs} are still to be rebuilt"));
@@ -222,9 +222,9 @@ impl Survey {
         metadata: &Metadata,
         stopping: &BTreeSet<&str>,
     ) -> Result<Vec<String>, MetadataError> {
-        if !self.unseen.is_empty() {
+        if !self.unreached_by_worker.is_empty() {
             let unknown = |node| format!("a gateway reaches node {node}, but this worker does not");
-            return Ok(self.unseen.iter().map(unknown).collect());
+            return Ok(self.unreached_by_worker.iter().map(unknown).collect());
         }
         let own = self
             .drives
@@ -235,8 +235,8 @@ impl Survey {
             return Ok(Vec::new());
         }
         let mut endangered = 0;
-        each_set(metadata, SetFilter::OnDrives(own), |set| {
-            endangered += set.blobs * u64::from(self.needs(set, stopping));
+        for_each_set(metadata, SetFilter::OnDrives(own), |set| {
+            endangered += set.blobs * u64::from(self.depends_on(set, stopping));
         })
         .await?;
         let mut reasons = Vec::new();
@@ -250,25 +250,26 @@ impl Survey {
         let stopped = |policy| self.stopped_writes(policy, metadata.region(), stopping);
         reasons.extend(policies.iter().filter_map(stopped));
         if !reasons.is_empty() {
-            reasons.extend(self.causes(stopping));
+            reasons.extend(self.faults_of_others(stopping));
         }
         Ok(reasons)
     }
 
     /// Returns whether all gateways can use the drive while the nodes in `stopping` are off.
-    fn remains(&self, drive: &Drive, stopping: &BTreeSet<&str>) -> bool {
+    fn stays_usable(&self, drive: &Drive, stopping: &BTreeSet<&str>) -> bool {
         drive.state.readable()
             && !stopping.contains(&*drive.node)
-            && !self.unreached.contains_key(&drive.node)
+            && !self.unreached_by_gateway.contains_key(&drive.node)
     }
 
     /// Returns whether the set is readable now but may not be without the nodes in `stopping`.
-    fn needs(&self, set: &PlacementSet, stopping: &BTreeSet<&str>) -> bool {
-        let remains = |id| {
+    fn depends_on(&self, set: &PlacementSet, stopping: &BTreeSet<&str>) -> bool {
+        let stays_usable = |id| {
             let drive = self.drives.get(&id);
-            drive.is_some_and(|it| self.remains(it, stopping)) && !self.behind.contains(&id)
+            drive.is_some_and(|it| self.stays_usable(it, stopping))
+                && !self.rolled_back.contains(&id)
         };
-        set.spares(|id| self.is_readable(id)) >= 0 && set.spares(remains) < 0
+        set.spares(|id| self.is_readable(id)) >= 0 && set.spares(stays_usable) < 0
     }
 
     fn stopped_writes(
@@ -282,14 +283,14 @@ impl Survey {
         };
         let others =
             drives_where(&|it| !stopping.contains(&*it.node) && !self.leaving.contains(&it.id));
-        let at_best = Vec::from_iter(others.iter().map(as_if_well));
+        let at_best = Vec::from_iter(others.iter().map(as_if_healthy));
         if !can_write(policy, region, &drives_where(&|_| true))
             || !can_write(policy, region, &at_best)
         {
             return None;
         }
-        let after = drives_where(&|it| self.remains(it, stopping));
-        let cause = shortfall(policy, region, &after, Writes::Owing)?;
+        let after = drives_where(&|it| self.stays_usable(it, stopping));
+        let cause = shortfall(policy, region, &after, Writes::NeedsRepair)?;
         Some(format!(
             "writes of policy {} would fail: {cause}",
             policy.name
@@ -297,7 +298,7 @@ impl Survey {
     }
 
     /// Describes the faults of the nodes that are not stopping.
-    fn causes(&self, stopping: &BTreeSet<&str>) -> BTreeSet<String> {
+    fn faults_of_others(&self, stopping: &BTreeSet<&str>) -> BTreeSet<String> {
         let others = self
             .drives
             .values()
@@ -308,9 +309,9 @@ impl Survey {
             } = drive;
             if self.offline.contains(&drive.id) {
                 Some(format!("node {node} is offline"))
-            } else if let Some(gateway) = self.unreached.get(node) {
-                Some(unreached_by(gateway, &format!("node {node}")))
-            } else if self.behind.contains(&drive.id) {
+            } else if let Some(gateway) = self.unreached_by_gateway.get(node) {
+                Some(unreached_message(gateway, &format!("node {node}")))
+            } else if self.rolled_back.contains(&drive.id) {
                 Some(format!("drive {path} of node {node} has gone back in time"))
             } else {
                 (*state != DriveState::Online)
@@ -321,7 +322,7 @@ impl Survey {
     }
 }
 
-fn unreached_by(gateway: &str, node: &str) -> String {
+fn unreached_message(gateway: &str, node: &str) -> String {
     format!("a gateway ({gateway}) has not confirmed that it reaches {node}")
 }
 

@@ -17,7 +17,7 @@ use holdfast_remote::{Member, NodeAddress, NodeView as SeenNode, RemoteStore};
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
 use holdfast_workers::read_members;
 
-use super::ownership::{Move, moved_drives};
+use super::ownership::{MoveConfirmation, moved_drives};
 use crate::maintenance::control::Maintenance;
 use crate::maintenance::orders::{CommandError, RemovalMode};
 use crate::storage::drives::set::failed;
@@ -35,7 +35,7 @@ pub struct NodeSet {
     /// The store's first region, which is the default for processes that name no region.
     pub first_region: Region,
     /// Background maintenance, which adds and removes the nodes' drives.
-    pub upkeep: Arc<Maintenance>,
+    pub maintenance_control: Arc<Maintenance>,
 }
 
 pub(super) fn node_view(name: String, zone: String, drives: &[Drive]) -> NodeView {
@@ -58,12 +58,12 @@ pub(super) fn node_view(name: String, zone: String, drives: &[Drive]) -> NodeVie
 
 impl NodeSet {
     pub(super) async fn list(&self) -> Result<Vec<NodeView>, CommandError> {
-        self.upkeep.drives.host.reload().await;
+        self.maintenance_control.drives.host.reload().await;
         let recorded = self.metadata.nodes().await.map_err(failed)?;
         let records = self.metadata.drive_records().await.map_err(failed)?;
         let drives = self.store.drives();
         let conflicts = self.store.conflicts();
-        let draining = self.upkeep.draining().await;
+        let draining = self.maintenance_control.draining().await;
         let is_empty = |drive: &&Drive| draining.get(&drive.id).is_some_and(|it| it.drained);
         let mut seen: BTreeMap<String, _> = self
             .store
@@ -168,16 +168,16 @@ impl NodeSet {
             )));
         }
         let confirmation = match request.moved {
-            true => Move::Confirmed,
-            false => Move::Unconfirmed,
+            true => MoveConfirmation::Confirmed,
+            false => MoveConfirmation::Unconfirmed,
         };
-        self.upkeep.drives.host.reload().await;
+        self.maintenance_control.drives.host.reload().await;
         let moved = moved_drives(&self.metadata, &self.store, &found.drives, confirmation).await?;
         let node = StorageNode {
             name: found.node.clone(),
             address: address.to_string(),
             zone: found.zone.clone(),
-            added_ms: self.upkeep.clock.now_ms(),
+            added_ms: self.maintenance_control.clock.now_ms(),
         };
         self.metadata.put_node(node).await.map_err(failed)?;
         self.metadata
@@ -210,7 +210,7 @@ impl NodeSet {
                 shared_disk: false,
                 class: request.class.clone(),
             };
-            match self.upkeep.add_drive(new).await {
+            match self.maintenance_control.add_drive(new).await {
                 Ok(drive) => added.drives.push(drive.drive),
                 Err(error) => added.left_alone.push(format!("{path}: {error}")),
             }
@@ -220,7 +220,7 @@ impl NodeSet {
 
     pub(super) async fn drain(&self, name: &str, is_draining: bool) -> Result<usize, CommandError> {
         let drives = self.drives_in_use(name).await?;
-        self.upkeep
+        self.maintenance_control
             .drain_drives(drives.clone(), is_draining)
             .await?;
         Ok(drives.len())
@@ -228,7 +228,7 @@ impl NodeSet {
 
     pub(super) async fn remove(&self, name: &str) -> Result<(), CommandError> {
         for drive in self.drives_in_use(name).await? {
-            self.upkeep
+            self.maintenance_control
                 .remove_drive(drive, RemovalMode::Drained)
                 .await?;
         }

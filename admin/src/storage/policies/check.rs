@@ -108,9 +108,9 @@ impl Admin {
         given: &CheckInputs,
         metadata: Vec<MetadataLossView>,
     ) -> PolicyCheckView {
-        let mut drives = self.drives_now().await;
+        let mut drives = self.reload_drives().await;
         let schemes = policy.schemes_in(&self.facts.region);
-        let measured = self.upkeep.repair().bytes_per_second;
+        let measured = self.maintenance_control.repair().bytes_per_second;
         let assumed = |scheme: &Scheme| {
             let pool = drives.iter().filter(|drive| scheme.pool.admits(drive));
             let pool = Vec::from_iter(pool.cloned());
@@ -143,11 +143,11 @@ struct Assumptions {
     afr: f64,
     rot_per_year: f64,
     scrub_days: f64,
-    repair: Repair,
-    zones: Option<Zones>,
+    repair: RepairTime,
+    zones: Option<ZoneAssumptions>,
 }
 
-enum Repair {
+enum RepairTime {
     Given {
         hours: f64,
     },
@@ -160,7 +160,7 @@ enum Repair {
 }
 
 #[derive(Clone, Copy)]
-struct Zones {
+struct ZoneAssumptions {
     count: u32,
     loss_years: f64,
     rebuild_days: f64,
@@ -172,13 +172,13 @@ impl Assumptions {
         let drive_bytes = largest.unwrap_or(0) as f64;
         let online = Vec::from_iter(drives.iter().filter(|it| it.state == DriveState::Online));
         let repair = match (given.repair_hours, measured) {
-            (Some(hours), _) => Repair::Given { hours },
-            (None, 1..) => Repair::Measured {
+            (Some(hours), _) => RepairTime::Given { hours },
+            (None, 1..) => RepairTime::Measured {
                 hours: DETECT_HOURS + drive_bytes / measured as f64 / 3600.0,
                 bytes_per_second: measured as f64,
                 drive_bytes,
             },
-            (None, 0) => Repair::Estimated(RepairInputs {
+            (None, 0) => RepairTime::Estimated(RepairInputs {
                 detect_hours: DETECT_HOURS,
                 drive_bytes,
                 helpers: online.len().saturating_sub(1).max(1) as f64,
@@ -195,7 +195,7 @@ impl Assumptions {
             rot_per_year: given.rot_per_year.unwrap_or(ROT_PER_YEAR),
             scrub_days: given.scrub_days.unwrap_or(SCRUB_DAYS),
             repair,
-            zones: (zones.len() > 1).then(|| Zones {
+            zones: (zones.len() > 1).then(|| ZoneAssumptions {
                 count: u32::try_from(zones.len()).unwrap_or(u32::MAX),
                 loss_years: given.zone_loss_years.unwrap_or(ZONE_LOSS_YEARS),
                 rebuild_days: given.zone_rebuild_days.unwrap_or(ZONE_REBUILD_DAYS),
@@ -205,8 +205,8 @@ impl Assumptions {
 
     fn repair_hours(&self, layout: Layout) -> f64 {
         match &self.repair {
-            Repair::Given { hours } | Repair::Measured { hours, .. } => *hours,
-            Repair::Estimated(inputs) => inputs.hours(layout.k()),
+            RepairTime::Given { hours } | RepairTime::Measured { hours, .. } => *hours,
+            RepairTime::Estimated(inputs) => inputs.hours(layout.k()),
         }
     }
 
@@ -223,8 +223,8 @@ impl Assumptions {
 
     fn view(&self) -> DurabilityInputsView {
         let repair = match &self.repair {
-            Repair::Given { hours } => format!("{hours} hours, as given"),
-            Repair::Measured {
+            RepairTime::Given { hours } => format!("{hours} hours, as given"),
+            RepairTime::Measured {
                 bytes_per_second,
                 drive_bytes,
                 ..
@@ -234,7 +234,7 @@ impl Assumptions {
                 drive_bytes / 1e9,
                 bytes_per_second / 1e6
             ),
-            Repair::Estimated(inputs) => format!(
+            RepairTime::Estimated(inputs) => format!(
                 "a full drive of {:.1} GB, rebuilt from {} others onto {} at {} MB/s for each drive, \
                  as hard disks are beside clients, and ten minutes to notice",
                 inputs.drive_bytes / 1e9,
@@ -263,8 +263,8 @@ fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumptions) -
         let rebuild = zones.rebuild_days / DAYS_PER_YEAR;
         losses + inputs.zone_losses_per_year(zones.count, per_year, rebuild)
     });
-    let mut failures = vec![nothing_fails(&what_if.now())];
-    failures.extend(grouped(&what_if.failures()));
+    let mut failures = vec![current_state_view(&what_if.now())];
+    failures.extend(failure_lines(&what_if.failures()));
     LayoutCheckView {
         layout: layout.to_string(),
         drive_class: what_if.pool.class.clone(),
@@ -313,7 +313,7 @@ pub(super) fn used_for(policy: &Policy, scheme: &Scheme) -> String {
     uses.join("; ")
 }
 
-fn nothing_fails(now: &Outcome) -> FailureView {
+fn current_state_view(now: &Outcome) -> FailureView {
     let reads = if now.loses {
         format!(
             "; up to {} fragments of an object are on offline drives: SUCH OBJECTS CAN'T BE \
@@ -325,7 +325,7 @@ fn nothing_fails(now: &Outcome) -> FailureView {
     };
     let words = match now.writes {
         Writes::Whole => "currently: writes store all fragments",
-        Writes::Owing => {
+        Writes::NeedsRepair => {
             "currently: writes are accepted with fragments missing, because there are \
              too few drives for all"
         }
@@ -342,7 +342,7 @@ fn nothing_fails(now: &Outcome) -> FailureView {
 
 /// Groups the outcomes into lines. A kind of failure gets one line if all its cases have the same
 /// effect, and otherwise one line per effect.
-fn grouped(outcomes: &[Outcome]) -> Vec<FailureView> {
+fn failure_lines(outcomes: &[Outcome]) -> Vec<FailureView> {
     let mut kinds: BTreeMap<(usize, Vec<FailureDomain>), Vec<&Outcome>> = BTreeMap::new();
     for outcome in outcomes {
         let mut kind: Vec<_> = outcome.failed.iter().map(|unit| unit.kind).collect();
@@ -361,9 +361,9 @@ fn grouped(outcomes: &[Outcome]) -> Vec<FailureView> {
         let is_mixed = effects.len() > 1;
         for ((loses, writes), alike) in effects {
             let what = if is_mixed {
-                some_cases(&kind, &alike)
+                describe_some_cases(&kind, &alike)
             } else {
-                any_case(&kind).to_owned()
+                describe_any_case(&kind).to_owned()
             };
             let fragments = alike.iter().map(|outcome| outcome.fragments).max();
             let fragments = fragments.unwrap_or(0);
@@ -379,7 +379,7 @@ fn grouped(outcomes: &[Outcome]) -> Vec<FailureView> {
     lines
 }
 
-fn any_case(kind: &[FailureDomain]) -> &'static str {
+fn describe_any_case(kind: &[FailureDomain]) -> &'static str {
     use FailureDomain::{Drive, Node, Zone};
     match kind {
         [Drive] => "any one drive",
@@ -396,18 +396,18 @@ fn any_case(kind: &[FailureDomain]) -> &'static str {
 }
 
 /// Maximum number of names in a line. The rest are counted as "others".
-const NAMED: usize = 3;
+const MAX_NAMED: usize = 3;
 
-fn some_cases(kind: &[FailureDomain], alike: &[&Outcome]) -> String {
+fn describe_some_cases(kind: &[FailureDomain], alike: &[&Outcome]) -> String {
     let name = |outcome: &&Outcome| {
         let names: Vec<_> = outcome.failed.iter().map(Unit::to_string).collect();
         names.join(" with ")
     };
-    let mut names: Vec<_> = alike.iter().take(NAMED).map(name).collect();
-    if alike.len() > NAMED {
-        names.push(format!("{} others", alike.len() - NAMED));
+    let mut names: Vec<_> = alike.iter().take(MAX_NAMED).map(name).collect();
+    if alike.len() > MAX_NAMED {
+        names.push(format!("{} others", alike.len() - MAX_NAMED));
     }
-    format!("some of {} ({})", any_case(kind), names.join(", "))
+    format!("some of {} ({})", describe_any_case(kind), names.join(", "))
 }
 
 fn describe_failure(what: &str, fragments: usize, loses: bool, writes: Writes) -> String {
@@ -421,7 +421,7 @@ fn describe_failure(what: &str, fragments: usize, loses: bool, writes: Writes) -
     };
     let writes = match writes {
         Writes::Whole => "writes continue",
-        Writes::Owing => "writes continue, and repair adds the missing fragments later",
+        Writes::NeedsRepair => "writes continue, and repair adds the missing fragments later",
         Writes::Blocked => "writes are refused until it is back or replaced",
     };
     format!("{what}: {reads}; {writes}")
@@ -430,7 +430,7 @@ fn describe_failure(what: &str, fragments: usize, loses: bool, writes: Writes) -
 const fn writes_text(writes: Writes) -> &'static str {
     match writes {
         Writes::Whole => "whole",
-        Writes::Owing => "owing",
+        Writes::NeedsRepair => "owing",
         Writes::Blocked => "blocked",
     }
 }

@@ -83,7 +83,7 @@ fn worst_case(what_if: &WhatIf<'_>, domain: FailureDomain) -> WorstCaseView {
         loses: outcomes.is_empty() || outcomes.iter().any(|it| it.loses),
         writes: match outcomes.iter().map(|it| it.writes).max() {
             Some(Writes::Whole) => WriteEffect::Unaffected,
-            Some(Writes::Owing) => WriteEffect::Degraded,
+            Some(Writes::NeedsRepair) => WriteEffect::Degraded,
             Some(Writes::Blocked) | None => WriteEffect::Stopped,
         },
     }

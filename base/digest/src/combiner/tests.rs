@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
-use super::{Combiner, MAX_WAITING, MAX_WAITING_SINGLE_STREAM, RUN_LEN, Run, StreamId, Until};
+use super::{Combiner, MAX_WAITING, MAX_WAITING_SINGLE_STREAM, RUN_LEN, Run, StreamId, WaitFor};
 use crate::kernel::MAX_LANES;
 use crate::stream::Md5Stream;
 
@@ -56,7 +56,7 @@ fn assert_md5_of(stream: Md5Stream, pieces: &[Bytes]) {
 
 /// Starts a run for a stream with pending pieces, as another thread would.
 fn start_run(combiner: &Combiner, id: StreamId) -> Run<'_> {
-    match combiner.poll_run(id, Until::Empty, &mut Context::from_waker(Waker::noop())) {
+    match combiner.poll_run(id, WaitFor::Empty, &mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Some(run)) => run,
         other => panic!("no run: {other:?}"),
     }

@@ -186,7 +186,7 @@ async fn drives_that_are_taken_away_do_what_was_said() {
             let writes = match &written {
                 None => Writes::Blocked,
                 Some((_, true)) => Writes::Whole,
-                Some((_, false)) => Writes::Owing,
+                Some((_, false)) => Writes::NeedsRepair,
             };
             assert_eq!(writes, outcome.writes, "{said}");
             blocked += u32::from(writes == Writes::Blocked);
@@ -274,7 +274,7 @@ fn one_machine_at_four_and_two() {
     let one = &outcomes[0];
     assert_eq!(
         (one.fragments, one.loses, one.writes),
-        (1, false, Writes::Owing)
+        (1, false, Writes::NeedsRepair)
     );
     let two = &outcomes[2];
     assert_eq!(

@@ -13,14 +13,14 @@ use super::{Permit, Route};
 
 pub(crate) struct Flow {
     pub(crate) route: Arc<Route>,
-    turn: Mutex<u64>,
-    recent: Mutex<Recent>,
+    virtual_time: Mutex<u64>,
+    recent: Mutex<ConsumptionStats>,
 }
 
 /// Exponentially decaying sums, with the duration of [`CALLS_AHEAD`] consecutive calls as the time
 /// constant.
 #[derive(Clone, Copy)]
-struct Recent {
+struct ConsumptionStats {
     as_of: Instant,
     consumed_bytes: f64,
     elapsed_secs: f64,
@@ -32,8 +32,8 @@ impl Flow {
     pub(crate) fn new(route: Arc<Route>) -> Self {
         Self {
             route,
-            turn: Mutex::new(0),
-            recent: Mutex::new(Recent {
+            virtual_time: Mutex::new(0),
+            recent: Mutex::new(ConsumptionStats {
                 as_of: Instant::now(),
                 consumed_bytes: 0.0,
                 elapsed_secs: 0.0,
@@ -52,7 +52,7 @@ impl Flow {
         bytes: u64,
     ) -> impl Future<Output = Result<Permit, StoreError>> + Send + use<> {
         let route = Arc::clone(&self.route);
-        let mut admitted = route.enqueue(&mut self.turn.lock(), bytes);
+        let mut admitted = route.enqueue(&mut self.virtual_time.lock(), bytes);
         async move {
             let _keeps_the_queue = route;
             loop {
@@ -88,11 +88,11 @@ impl Flow {
         (buffered_bytes + (recent.consumed_bytes - buffered_bytes) * speedup) as u64
     }
 
-    fn recent_now(&self) -> Recent {
+    fn recent_now(&self) -> ConsumptionStats {
         let (before, now) = (*self.recent.lock(), Instant::now());
         let (elapsed, span) = (now - before.as_of, self.route.latency() * CALLS_AHEAD);
         let decay = (-elapsed.div_duration_f64(span)).exp();
-        Recent {
+        ConsumptionStats {
             as_of: now,
             consumed_bytes: before.consumed_bytes * decay,
             elapsed_secs: before.elapsed_secs * decay + elapsed.as_secs_f64(),

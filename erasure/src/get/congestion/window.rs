@@ -33,7 +33,7 @@ pub(super) struct Window {
     /// Whether a call has had to wait for the window since the last status request.
     was_full: bool,
     /// Status requests sent before this time don't reflect the current horizon.
-    settled_at: Instant,
+    adjusted_at: Instant,
     steps_since_cut: u32,
     cuts_in_a_row: u32,
     /// Queueing delay that cuts did not remove, and so is caused by other traffic. Backing off for
@@ -61,7 +61,7 @@ impl Window {
             latency: round_trip,
             horizon: INITIAL_HORIZON,
             was_full: false,
-            settled_at: Instant::now(),
+            adjusted_at: Instant::now(),
             steps_since_cut: 0,
             cuts_in_a_row: 0,
             foreign_queueing: Duration::ZERO,
@@ -109,13 +109,13 @@ impl Window {
         {
             status.queueing = status.queueing.min(fastest.saturating_sub(status.shortest));
         }
-        if self.settled_at.elapsed() <= status.age {
+        if self.adjusted_at.elapsed() <= status.age {
             return;
         }
-        self.settled_at = Instant::now();
+        self.adjusted_at = Instant::now();
         let was_full = std::mem::take(&mut self.was_full);
         self.foreign_queueing = status.queueing.min(self.foreign_queueing);
-        let tolerated = MIN_TOLERATED.max(status.shortest / 2);
+        let tolerated = MIN_TOLERATED_QUEUEING.max(status.shortest / 2);
         // A call transfers at least one block, so a status request may always wait for that long.
         let unavoidable = Duration::from_secs_f64(BLOCK_BYTES as f64 / self.rate());
         if status.queueing <= self.foreign_queueing + tolerated + unavoidable {
@@ -149,7 +149,7 @@ impl Window {
                 _ => 50,
             };
             self.horizon = unqueued.min(self.horizon).max(status.shortest) * percent / 100;
-            self.settled_at += status.queueing;
+            self.adjusted_at += status.queueing;
         } else {
             self.cuts_in_a_row = 0;
             self.foreign_queueing = status.queueing;
@@ -175,7 +175,7 @@ const INITIAL_HORIZON: Duration = Duration::from_millis(800);
 const MAX_HORIZON: Duration = Duration::from_millis(1200);
 const RATE_PERIOD: Duration = Duration::from_secs(2);
 /// Queueing delay that is always tolerated. Busy CPUs delay a status request by less than this.
-const MIN_TOLERATED: Duration = Duration::from_millis(50);
+const MIN_TOLERATED_QUEUEING: Duration = Duration::from_millis(50);
 /// Consecutive cuts after which the remaining delay is attributed to other traffic. The first cut
 /// may be based on a queue that was still growing. With fewer cuts, processes that share a link
 /// blame each other for the queue, and it never drains.

@@ -18,7 +18,7 @@ impl Run {
             let have = self.count(row, |state| matches!(state, BlockState::Received(_)));
             if have >= self.k() {
                 self.rebuild(row, fragments).await;
-            } else if let Err(unavailable) = self.request_others(row, &to_rebuild)
+            } else if let Err(unavailable) = self.request_rebuild_sources(row, &to_rebuild)
                 && self
                     .wanted
                     .front()
@@ -73,7 +73,7 @@ impl Run {
 
     /// Requests enough other blocks that the stripe can be rebuilt if all of them arrive. If no
     /// block is left to request, the read waits for the late ones.
-    fn request_others(
+    fn request_rebuild_sources(
         &mut self,
         row: usize,
         to_rebuild: &BTreeMap<usize, Vec<usize>>,
@@ -103,7 +103,7 @@ impl Run {
             if arriving >= self.k() {
                 return Ok(());
             }
-            let Some(other) = self.best_other(row) else {
+            let Some(other) = self.best_unrequested_fragment(row) else {
                 return Ok(()); // Those that are late will do: there are enough of them.
             };
             self.request(other, &rows);
@@ -120,7 +120,7 @@ impl Run {
 
     /// Returns the best fragment whose block was not requested yet. Prefers healthy drives, then
     /// near drives, then drives that were not recently late.
-    fn best_other(&self, row: usize) -> Option<usize> {
+    fn best_unrequested_fragment(&self, row: usize) -> Option<usize> {
         let health = &self.reading.shared.health;
         let not_requested = self.blocks_by_stripe[row].iter().enumerate();
         let not_requested =

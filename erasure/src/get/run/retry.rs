@@ -14,12 +14,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use tokio::time::sleep;
 
-use super::{BlockState, Cause, Run};
+use super::{BlockState, FailureCause, Run};
 use crate::get::reading::WantedBlock;
 
 /// Whether the reader has already received bytes, from this run or an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Begun {
+pub(crate) enum ResponseBegun {
     No,
     Yes,
 }
@@ -28,7 +28,7 @@ pub(crate) enum Begun {
 /// busy machine opening one takes a few seconds more.
 const PAUSES_MS: [u64; 6] = [0, 250, 500, 1000, 2000, 4000];
 
-impl Begun {
+impl ResponseBegun {
     /// Returns the pause before the next retry, or `None` if no retry is left after `retries`
     /// retries.
     fn pause(self, retries: usize) -> Option<Duration> {
@@ -49,7 +49,7 @@ impl Run {
         };
         let row = self.row(wanted.stripe);
         if retries == 0 {
-            self.reading.shared.store.look_again().await;
+            self.reading.shared.store.probe_offline_drives().await;
             self.reading.forget_missing();
         }
         let may_arrive = |run: &Self, fragment: usize| match run.blocks_by_stripe[row][fragment] {
@@ -57,12 +57,12 @@ impl Run {
             | BlockState::Requested
             | BlockState::Late
             | BlockState::Received(_) => true,
-            BlockState::Failed(Cause::Offline) => run.reading.drive(fragment).is_some(),
+            BlockState::Failed(FailureCause::Offline) => run.reading.drive(fragment).is_some(),
             // A missing block will still be missing a second later, so retry it only once.
-            BlockState::Failed(Cause::Lost) => {
+            BlockState::Failed(FailureCause::Lost) => {
                 retries == 0 && run.reading.drive(fragment).is_some()
             }
-            BlockState::Failed(Cause::TimedOut) => false,
+            BlockState::Failed(FailureCause::TimedOut) => false,
         };
         let arriving =
             (0..self.blocks_by_stripe[row].len()).filter(|&fragment| may_arrive(self, fragment));
@@ -77,7 +77,10 @@ impl Run {
         for fragment in 0..self.blocks_by_stripe[row].len() {
             for &row_to_retry in &rows {
                 let state = &mut self.blocks_by_stripe[row_to_retry][fragment];
-                if matches!(state, BlockState::Failed(Cause::Offline | Cause::Lost)) {
+                if matches!(
+                    state,
+                    BlockState::Failed(FailureCause::Offline | FailureCause::Lost)
+                ) {
                     *state = BlockState::NotRequested;
                 }
             }

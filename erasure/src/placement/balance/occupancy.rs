@@ -44,9 +44,9 @@ pub(super) struct AllowedMoves<'a> {
     pub(super) zone: usize,
     pub(super) node: usize,
     /// Whether the fragment may move to another zone.
-    pub(super) leaves_zone: bool,
+    pub(super) may_leave_zone: bool,
     /// Whether the fragment may move to another node.
-    pub(super) leaves_node: bool,
+    pub(super) may_leave_node: bool,
     /// Number of the blob's fragments on this fragment's node.
     fragments: usize,
 }
@@ -112,13 +112,13 @@ impl<'a> Occupancy<'a> {
         let leaf = &self.tree.drives[drive];
         let zone = self.zone(leaf.zone);
         let fragments = self.on_node(leaf.node);
-        let leaves_node = fragments == zone.max;
+        let may_leave_node = fragments == zone.max;
         AllowedMoves {
             occupancy: self,
             zone: leaf.zone,
             node: leaf.node,
-            leaves_zone: leaves_node && self.can_give(&zone),
-            leaves_node,
+            may_leave_zone: may_leave_node && self.can_give(&zone),
+            may_leave_node,
             fragments,
         }
     }
@@ -129,7 +129,7 @@ impl<'a> Occupancy<'a> {
             self.min
                 .is_some_and(|zones| zones < zone.fragments && least < zone.max)
         };
-        zone.fragments == self.max && self.fewest_in_least().is_some_and(takes)
+        zone.fragments == self.max && self.min_node_load_in_emptiest_zones().is_some_and(takes)
     }
 
     /// Returns whether a zone can take one more fragment.
@@ -142,7 +142,7 @@ impl<'a> Occupancy<'a> {
     }
 
     /// Returns the lowest fragment count of a node in the zones with the fewest fragments.
-    fn fewest_in_least(&self) -> Option<usize> {
+    fn min_node_load_in_emptiest_zones(&self) -> Option<usize> {
         if self.zones.len() < self.tree.zones.len() {
             return Some(0);
         }
@@ -178,33 +178,33 @@ impl ZoneLoad {
 
 impl AllowedMoves<'_> {
     /// Returns whether the fragment may move to some node of `zone`.
-    pub(super) fn enters_zone(&self, zone: usize) -> bool {
+    pub(super) fn may_enter_zone(&self, zone: usize) -> bool {
         let occupancy = self.occupancy;
         zone == self.zone
-            || self.leaves_zone && Some(occupancy.zone(zone).fragments) == occupancy.min
+            || self.may_leave_zone && Some(occupancy.zone(zone).fragments) == occupancy.min
     }
 
     /// Returns whether the fragment may move to `node`, given that it may enter the node's zone.
-    pub(super) fn enters_node(&self, node: usize) -> bool {
+    pub(super) fn may_enter_node(&self, node: usize) -> bool {
         let fragments = self.occupancy.on_node(node);
         let zone = self.occupancy.zone(self.occupancy.tree.nodes[node].zone);
         node == self.node
-            || self.leaves_node && Some(fragments) == zone.min && fragments < self.fragments
+            || self.may_leave_node && Some(fragments) == zone.min && fragments < self.fragments
     }
 }
 
 /// The minimum and maximum bytes that each zone and node can hold.
 #[derive(Debug)]
 pub(super) struct Limits {
-    zones: Vec<Sum>,
-    nodes: Vec<Sum>,
+    zones: Vec<ByteTotals>,
+    nodes: Vec<ByteTotals>,
     /// The sum of the fragment lengths of all blobs, counting one fragment for each blob.
     one_fragment_bytes: u64,
 }
 
 /// Byte totals over the blobs that have a fragment in one zone or node.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sum {
+struct ByteTotals {
     min: u64,
     max: u64,
     one_fragment_bytes: u64,
@@ -213,8 +213,8 @@ struct Sum {
 impl Limits {
     pub(super) fn new(tree: &DriveTree) -> Self {
         Self {
-            zones: vec![Sum::default(); tree.zones.len()],
-            nodes: vec![Sum::default(); tree.nodes.len()],
+            zones: vec![ByteTotals::default(); tree.zones.len()],
+            nodes: vec![ByteTotals::default(); tree.nodes.len()],
             one_fragment_bytes: 0,
         }
     }
@@ -255,7 +255,7 @@ impl Limits {
     }
 }
 
-impl Sum {
+impl ByteTotals {
     fn add(&mut self, bytes: u64, fragments: usize, gives: bool, takes: bool) {
         self.min += bytes * (fragments - usize::from(gives)) as u64;
         self.max += bytes * (fragments + usize::from(takes)) as u64;

@@ -16,7 +16,7 @@ use crate::placement::spread::{FragmentMove, Spread};
 pub(super) struct PoolUsage {
     tree: DriveTree,
     /// Bytes on each drive.
-    held: Vec<u64>,
+    used_bytes: Vec<u64>,
     limits: Limits,
     spread: Option<Spread>,
     waiting_bytes: u64,
@@ -26,7 +26,7 @@ impl PoolUsage {
     pub(super) fn of(drives: &[Drive]) -> Self {
         let tree = DriveTree::new(drives);
         Self {
-            held: vec![0; tree.drives.len()],
+            used_bytes: vec![0; tree.drives.len()],
             limits: Limits::new(&tree),
             tree,
             spread: Spread::over(drives),
@@ -35,31 +35,36 @@ impl PoolUsage {
     }
 
     pub(super) fn count_bytes(&mut self, location: &BlobLocation, bytes: u64) {
-        let mut on = self.tree.find(&location.placement.drives);
+        let mut drive_numbers = self.tree.find(&location.placement.drives);
         for FragmentMove { index, to, .. } in
-            misplaced(&self.tree, self.spread.as_ref(), location, &on)
+            misplaced(&self.tree, self.spread.as_ref(), location, &drive_numbers)
         {
-            on[usize::from(index.0)] = self.tree.by_id.get(&to).copied();
+            drive_numbers[usize::from(index.0)] = self.tree.by_id.get(&to).copied();
             self.waiting_bytes += bytes;
         }
-        for &drive in on.iter().flatten() {
-            self.held[drive] += bytes;
+        for &drive in drive_numbers.iter().flatten() {
+            self.used_bytes[drive] += bytes;
         }
-        self.limits.add(&Occupancy::of(&self.tree, &on), bytes);
+        self.limits
+            .add(&Occupancy::of(&self.tree, &drive_numbers), bytes);
     }
 
     pub(super) fn plan(self, least_bytes: u64) -> PoolPlan {
-        let shares = shares::shares(&self.tree, &self.held, &self.limits);
-        let loads = self.held.iter().zip(shares).map(|(&held, share)| {
-            let deviation = held.abs_diff(share);
-            Load {
-                share,
-                first: held,
-                now: held,
-                is_far: permille(deviation, share) >= FAR_PERMILLE
-                    && deviation >= least_bytes.max(1),
-            }
-        });
+        let shares = shares::shares(&self.tree, &self.used_bytes, &self.limits);
+        let loads = self
+            .used_bytes
+            .iter()
+            .zip(shares)
+            .map(|(&used_bytes, share)| {
+                let deviation = used_bytes.abs_diff(share);
+                Load {
+                    share,
+                    first: used_bytes,
+                    now: used_bytes,
+                    is_imbalanced: permille(deviation, share) >= IMBALANCE_PERMILLE
+                        && deviation >= least_bytes.max(1),
+                }
+            });
         PoolPlan::new(self.tree, loads.collect(), self.spread)
     }
 
@@ -68,21 +73,21 @@ impl PoolUsage {
     }
 
     pub(super) fn waits_for_spread(&self) -> bool {
-        let held: u64 = self.held.iter().sum();
-        self.waiting_bytes > held / 10
+        let used_bytes: u64 = self.used_bytes.iter().sum();
+        self.waiting_bytes > used_bytes / 10
     }
 }
 
 /// Returns the moves that the `spread` task would make for a blob whose fragments are on the drives
-/// numbered in `on`. Empty if the blob is evenly spread over zones and nodes.
+/// numbered in `drive_numbers`. Empty if the blob is evenly spread over zones and nodes.
 fn misplaced(
     tree: &DriveTree,
     spread: Option<&Spread>,
     location: &BlobLocation,
-    on: &[Option<usize>],
+    drive_numbers: &[Option<usize>],
 ) -> Vec<FragmentMove> {
     match spread {
-        Some(spread) if Occupancy::of(tree, on).is_uneven() => spread.moves(location),
+        Some(spread) if Occupancy::of(tree, drive_numbers).is_uneven() => spread.moves(location),
         _ => Vec::new(),
     }
 }
@@ -99,7 +104,7 @@ pub(super) struct PoolPlan {
     seen_bytes: u64,
     /// Whether any drive was far from its share. If not, the pool is left alone while other pools
     /// are rebalanced.
-    is_wanted: bool,
+    needs_rebalancing: bool,
 }
 
 /// A drive's target and actual bytes during a plan.
@@ -109,7 +114,7 @@ struct Load {
     /// Bytes on the drive before the plan (`first`), and after the moves chosen so far (`now`).
     first: u64,
     now: u64,
-    is_far: bool,
+    is_imbalanced: bool,
 }
 
 impl PoolPlan {
@@ -121,7 +126,7 @@ impl PoolPlan {
         Self {
             total_bytes: loads.iter().map(|load| load.first).sum(),
             seen_bytes: 0,
-            is_wanted: loads.iter().any(|load| load.is_far),
+            needs_rebalancing: loads.iter().any(|load| load.is_imbalanced),
             tree,
             loads,
             targets,
@@ -130,9 +135,9 @@ impl PoolPlan {
     }
 
     pub(super) fn wanted_bytes(&self) -> u64 {
-        let far = self.loads.iter().filter(|load| load.is_far);
+        let far = self.loads.iter().filter(|load| load.is_imbalanced);
         let [lacking, spare] = far.fold([0, 0], |[lacking, spare], load| {
-            [lacking + load.lacks(), spare + load.surplus()]
+            [lacking + load.deficit(), spare + load.surplus()]
         });
         lacking.max(spare)
     }
@@ -156,7 +161,7 @@ impl PoolPlan {
         let before = self.tree.find(&location.placement.drives);
         self.seen_bytes += bytes * before.iter().flatten().count() as u64;
         let waits = !misplaced(&self.tree, self.spread.as_ref(), location, &before).is_empty();
-        if waits || bytes == 0 || !self.is_wanted {
+        if waits || bytes == 0 || !self.needs_rebalancing {
             return Vec::new();
         }
         let mut blob = BlobMoves {
@@ -189,7 +194,7 @@ impl PoolPlan {
     /// relative to its share.
     fn next_move(&self, blob: &BlobMoves) -> Option<(usize, usize, usize)> {
         // Blobs written since the first pass can push `seen_bytes` beyond the total.
-        let progress = rank(self.seen_bytes, self.total_bytes).min(WHOLE);
+        let progress = rank(self.seen_bytes, self.total_bytes).min(FIXED_POINT_ONE);
         let here = blob.after.iter().zip(&blob.before).enumerate();
         let mut sources: Vec<(usize, usize)> = here
             .filter(|(_, (now, before))| now == before)
@@ -211,7 +216,7 @@ impl PoolPlan {
                 progress
             };
             let fits = |drive: usize| {
-                self.loads[drive].lacks() >= blob.bytes
+                self.loads[drive].deficit() >= blob.bytes
                     && !blob.after.contains(&Some(drive))
                     && !blob.before.contains(&Some(drive))
             };
@@ -233,7 +238,7 @@ struct BlobMoves {
 }
 
 impl Load {
-    const fn lacks(&self) -> u64 {
+    const fn deficit(&self) -> u64 {
         self.share.saturating_sub(self.now)
     }
 
@@ -245,7 +250,7 @@ impl Load {
     /// because the exact surpluses of other drives would not suffice to fill a drive that is far
     /// below its share.
     const fn can_give(&self, bytes: u64) -> bool {
-        self.now >= bytes.saturating_add(self.share - self.share / GIVES_BELOW)
+        self.now >= bytes.saturating_add(self.share - self.share / UNDERSHOOT_DIVISOR)
     }
 
     /// Returns whether the drive is far above its share and has shed less than `progress` of its
@@ -253,29 +258,29 @@ impl Load {
     fn is_behind(&self, progress: u64) -> bool {
         let given = self.first.saturating_sub(self.now);
         let due = self.first.saturating_sub(self.share);
-        self.is_far && self.now > self.share && rank(given, due) < progress
+        self.is_imbalanced && self.now > self.share && rank(given, due) < progress
     }
 
     /// Returns the drive's rank as a target, lowest first. Drives far below their share come first,
     /// ordered by the fraction of their deficit that was filled. The other drives follow, emptiest
     /// first.
     fn rank_as_target(&self) -> Option<u64> {
-        if self.lacks() == 0 {
+        if self.deficit() == 0 {
             None
-        } else if self.is_far && self.first < self.share {
+        } else if self.is_imbalanced && self.first < self.share {
             Some(rank(
                 self.now.saturating_sub(self.first),
                 self.share - self.first,
             ))
         } else {
-            Some(WHOLE + rank(self.now, self.share))
+            Some(FIXED_POINT_ONE + rank(self.now, self.share))
         }
     }
 }
 
-/// Returns `part / whole` as a fixed-point number in which [`WHOLE`] is 1.
+/// Returns `part / whole` as a fixed-point number in which [`FIXED_POINT_ONE`] is 1.
 fn rank(part: u64, whole: u64) -> u64 {
-    let rank = u128::from(part) * u128::from(WHOLE) / u128::from(whole.max(1));
+    let rank = u128::from(part) * u128::from(FIXED_POINT_ONE) / u128::from(whole.max(1));
     u64::try_from(rank).unwrap_or(u64::MAX)
 }
 
@@ -284,9 +289,9 @@ fn permille(part: u64, whole: u64) -> u64 {
 }
 
 /// The value 1 in the fixed-point numbers of [`rank`].
-const WHOLE: u64 = 1 << 32;
+const FIXED_POINT_ONE: u64 = 1 << 32;
 /// The deviation from its share, in thousandths, at which a drive is corrected. New writes even out
 /// smaller deviations, because they prefer drives with free space.
-const FAR_PERMILLE: u64 = 100;
+const IMBALANCE_PERMILLE: u64 = 100;
 /// A drive gives up fragments until it is 1/50 below its share.
-const GIVES_BELOW: u64 = 50;
+const UNDERSHOOT_DIVISOR: u64 = 50;

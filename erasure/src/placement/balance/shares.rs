@@ -8,25 +8,30 @@
 use super::occupancy::Limits;
 use super::tree::DriveTree;
 
-/// Returns each drive's share of the total bytes in `held`.
-pub(super) fn shares(tree: &DriveTree, held: &[u64], limits: &Limits) -> Vec<u64> {
+/// Returns each drive's share of the total bytes in `used_bytes`.
+pub(super) fn shares(tree: &DriveTree, used_bytes: &[u64], limits: &Limits) -> Vec<u64> {
     let model = FillModel {
         tree,
         limits,
-        most: (held.iter().zip(&tree.drives))
-            .map(|(held, drive)| {
-                held.saturating_add(drive.free_bytes).min(limits.of_drive()) as f64
+        max_bytes: (used_bytes.iter().zip(&tree.drives))
+            .map(|(used_bytes, drive)| {
+                used_bytes
+                    .saturating_add(drive.free_bytes)
+                    .min(limits.of_drive()) as f64
             })
             .collect(),
-        capacity: (held.iter().zip(&tree.drives))
-            .map(|(held, drive)| match drive.free_bytes {
+        capacity: (used_bytes.iter().zip(&tree.drives))
+            .map(|(used_bytes, drive)| match drive.free_bytes {
                 0 => drive.capacity_bytes as f64,
-                free_bytes => drive.capacity_bytes.min(held.saturating_add(free_bytes)) as f64,
+                free_bytes => drive
+                    .capacity_bytes
+                    .min(used_bytes.saturating_add(free_bytes))
+                    as f64,
             })
             .collect(),
     };
-    let mut shares = vec![0; held.len()];
-    let total = held.iter().sum::<u64>() as f64;
+    let mut shares = vec![0; used_bytes.len()];
+    let total = used_bytes.iter().sum::<u64>() as f64;
     let level = level_of(total, |level| {
         (0..tree.zones.len())
             .map(|zone| model.zone(zone, level))
@@ -55,44 +60,44 @@ struct FillModel<'a> {
     tree: &'a DriveTree,
     limits: &'a Limits,
     /// Maximum bytes that each drive can hold.
-    most: Vec<f64>,
+    max_bytes: Vec<f64>,
     /// Each drive's capacity, minus the space used by unrelated data and by garbage.
     capacity: Vec<f64>,
 }
 
 impl FillModel<'_> {
     fn drive(&self, drive: usize, level: f64) -> f64 {
-        (self.capacity[drive] * level).min(self.most[drive])
+        (self.capacity[drive] * level).min(self.max_bytes[drive])
     }
 
     fn node(&self, node: usize, level: f64) -> f64 {
         let drives = self.tree.nodes[node].drives.iter();
-        let held = drives.map(|&drive| self.drive(drive, level)).sum();
-        within(held, self.limits.of_node(node))
+        let used_bytes = drives.map(|&drive| self.drive(drive, level)).sum();
+        clamp_to_limits(used_bytes, self.limits.of_node(node))
     }
 
     fn zone(&self, zone: usize, level: f64) -> f64 {
         let nodes = self.tree.zones[zone].iter();
-        let held = nodes.map(|&node| self.node(node, level)).sum();
-        within(held, self.limits.of_zone(zone))
+        let used_bytes = nodes.map(|&node| self.node(node, level)).sum();
+        clamp_to_limits(used_bytes, self.limits.of_zone(zone))
     }
 }
 
-fn within(held: f64, (least, most): (u64, u64)) -> f64 {
-    held.max(least as f64).min(most as f64)
+fn clamp_to_limits(used_bytes: f64, (least, max_bytes): (u64, u64)) -> f64 {
+    used_bytes.max(least as f64).min(max_bytes as f64)
 }
 
-/// Returns the level at which `held` reaches `total`, or the highest level if it never does.
-fn level_of(total: f64, held: impl Fn(f64) -> f64) -> f64 {
+/// Returns the level at which `used_bytes` reaches `total`, or the highest level if it never does.
+fn level_of(total: f64, used_bytes: impl Fn(f64) -> f64) -> f64 {
     let (mut low, mut high) = (0.0, 1.0);
-    // Find an upper bound for the bisection. `HIGHEST` is always enough: at that level, even drives
+    // Find an upper bound for the bisection. `MAX_LEVEL` is always enough: at that level, even drives
     // with a capacity of one byte would hold the total.
-    while held(high) < total && high < HIGHEST {
+    while used_bytes(high) < total && high < MAX_LEVEL {
         high *= 16.0;
     }
-    for _ in 0..HALVINGS {
+    for _ in 0..BISECTION_STEPS {
         let middle = f64::midpoint(low, high);
-        if held(middle) < total {
+        if used_bytes(middle) < total {
             low = middle;
         } else {
             high = middle;
@@ -101,6 +106,6 @@ fn level_of(total: f64, held: impl Fn(f64) -> f64) -> f64 {
     high
 }
 
-const HIGHEST: f64 = 18e18;
+const MAX_LEVEL: f64 = 18e18;
 /// Bisection steps. Enough for byte precision on a drive of exabytes.
-const HALVINGS: usize = 64;
+const BISECTION_STEPS: usize = 64;

@@ -36,9 +36,9 @@ impl TargetIndex {
     pub(super) fn set(&mut self, tree: &DriveTree, drive: usize, rank: Option<u64>) {
         let (zone, node) = (tree.drives[drive].zone, tree.drives[drive].node);
         let before = std::mem::replace(&mut self.ranks[drive], rank);
-        let (old, new) = exchange(&mut self.drives[node], drive, before, rank);
-        let (old, new) = exchange(&mut self.nodes[zone], node, old, new);
-        exchange(&mut self.zones, zone, old, new);
+        let (old, new) = replace_rank(&mut self.drives[node], drive, before, rank);
+        let (old, new) = replace_rank(&mut self.nodes[zone], node, old, new);
+        replace_rank(&mut self.zones, zone, old, new);
     }
 
     /// Returns the first drive that ranks below `limit`, is among the `allowed` moves, and
@@ -56,27 +56,27 @@ impl TargetIndex {
                 .take_while(|_| spend(&mut remaining))
                 .find(|&drive| fits(drive))
         };
-        if !allowed.leaves_node {
+        if !allowed.may_leave_node {
             return first_in_node(allowed.node);
         }
         let mut first_in_zone = |zone: usize| {
             let below = self.nodes[zone].range(..(limit, 0)).map(|entry| entry.1);
             below
-                .filter(|&node| allowed.enters_node(node))
+                .filter(|&node| allowed.may_enter_node(node))
                 .find_map(&mut first_in_node)
         };
-        if !allowed.leaves_zone {
+        if !allowed.may_leave_zone {
             return first_in_zone(allowed.zone);
         }
         let below = self.zones.range(..(limit, 0)).map(|entry| entry.1);
         below
-            .filter(|&zone| allowed.enters_zone(zone))
+            .filter(|&zone| allowed.may_enter_zone(zone))
             .find_map(first_in_zone)
     }
 }
 
 /// Replaces a member's rank. Returns the set's lowest rank before and after the change.
-fn exchange(
+fn replace_rank(
     ranked: &mut BTreeSet<(u64, usize)>,
     member: usize,
     old: Option<u64>,

@@ -170,8 +170,8 @@ impl Cluster {
                     let after = level(from, held[from] - *bytes);
                     let to = (0..held.len())
                         .filter(|to| !on.contains(&Some(*to)))
-                        .filter(|&to| ways.enters_zone(tree.drives[to].zone))
-                        .filter(|&to| ways.enters_node(tree.drives[to].node))
+                        .filter(|&to| ways.may_enter_zone(tree.drives[to].zone))
+                        .filter(|&to| ways.may_enter_node(tree.drives[to].node))
                         .filter(|&to| level(to, held[to] + *bytes) < after)
                         .min_by(|&a, &b| level(a, held[a]).total_cmp(&level(b, held[b])));
                     if let Some(to) = to {

@@ -71,7 +71,7 @@ fn what_was_written_without_a_zone_moves_there_when_it_is_back() {
         .iter_mut()
         .for_each(|drive| drive.state = DriveState::NotResponding);
     assert_eq!(moves(&drives, &written), []);
-    let waiting = Spread::if_all_were_well(&drives).unwrap().moves(&written);
+    let waiting = Spread::assuming_healthy(&drives).unwrap().moves(&written);
     assert_eq!(waiting.len(), 2, "it is known to wait");
 
     drives[8..]

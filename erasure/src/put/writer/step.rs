@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::task::AbortOnDropHandle;
 
-const DIED: &str = "the fragment's writer died";
+const WRITER_DIED: &str = "the fragment's writer died";
 
 /// Work that starts inline and continues in a task if it has to wait. Dropping it cancels the work.
 pub(super) enum Step<T> {
@@ -19,7 +19,7 @@ pub(super) enum Step<T> {
 
 impl<T: Send + 'static> Step<T> {
     pub(super) fn start(work: impl Future<Output = Result<T, String>> + Send + 'static) -> Self {
-        let mut work = guarded(work);
+        let mut work = catch_panics(work);
         match work.as_mut().now_or_never() {
             Some(outcome) => Self::Ended(outcome),
             None => Self::Running(AbortOnDropHandle::new(tokio::spawn(work))),
@@ -63,7 +63,7 @@ pub(super) struct DetachOnDrop {
 impl DetachOnDrop {
     pub(super) fn new(work: impl Future<Output = Result<(), String>> + Send + 'static) -> Self {
         Self {
-            work: Some(guarded(work)),
+            work: Some(catch_panics(work)),
             task: None,
         }
     }
@@ -94,22 +94,22 @@ impl Drop for DetachOnDrop {
 }
 
 /// Turns a panic in `work` into an error.
-fn guarded<T>(
+fn catch_panics<T>(
     work: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> BoxFuture<'static, Result<T, String>> {
     let caught = AssertUnwindSafe(work).catch_unwind();
-    Box::pin(caught.map(|outcome| outcome.unwrap_or_else(|_panic| Err(DIED.to_owned()))))
+    Box::pin(caught.map(|outcome| outcome.unwrap_or_else(|_panic| Err(WRITER_DIED.to_owned()))))
 }
 
 fn outcome_of<T>(joined: Result<Result<T, String>, JoinError>) -> Result<T, String> {
-    joined.unwrap_or_else(|error| Err(format!("{DIED}: {error}")))
+    joined.unwrap_or_else(|error| Err(format!("{WRITER_DIED}: {error}")))
 }
 
 #[cfg(test)]
 mod tests {
     use tokio::sync::oneshot;
 
-    use super::{DIED, DetachOnDrop, Step};
+    use super::{DetachOnDrop, Step, WRITER_DIED};
 
     /// Returns work that waits for the sender and then notifies the receiver.
     fn waiting() -> (
@@ -129,7 +129,7 @@ mod tests {
     fn work_that_does_not_wait_needs_no_runtime() {
         assert!(matches!(Step::start(async { Ok(7) }), Step::Ended(Ok(7))));
         let panicked = Step::<()>::start(async { panic!("on purpose") });
-        assert!(matches!(panicked, Step::Ended(Err(reason)) if reason == DIED));
+        assert!(matches!(panicked, Step::Ended(Err(reason)) if reason == WRITER_DIED));
     }
 
     #[tokio::test]

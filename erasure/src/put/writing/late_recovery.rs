@@ -16,45 +16,46 @@ use futures::future::join_all;
 use holdfast_types::{BlobLocation, Drive, DriveId, Placement};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Fragment, Writing};
-use crate::get::reading::{Reading, Unavailable, WantedBlock};
-use crate::get::run::{Begun, Run};
+use super::{BlobWrite, Fragment};
+use crate::get::reading::{ReadState, Unavailable, WantedBlock};
+use crate::get::run::{ResponseBegun, Run};
 use crate::health::Access;
 use crate::placement::{Order, pick, space_needed, weighted};
 use crate::put::quorum::FragmentSet;
 use crate::put::writer::Message;
-use crate::put::{STALL, SpareDrives};
+use crate::put::{STALL_TIMEOUT, SpareDrives};
 
-impl Writing<'_> {
-    /// Returns whether the put can still succeed with only the fragments in `kept`, by rebuilding
+impl BlobWrite<'_> {
+    /// Returns whether the put can still succeed with only the fragments in `surviving`, by rebuilding
     /// the others on other drives.
-    pub(super) fn can_rebuild_from(&mut self, kept: FragmentSet) -> bool {
+    pub(super) fn can_rebuild_from(&mut self, surviving: FragmentSet) -> bool {
         // This runs for every stripe, so a positive result is cached. It expires after a second.
         // When a zone fails, its other drives still look usable at first, and are known to be
         // offline only after the next drive check.
         let is_known = |(checked_set, at): (FragmentSet, Instant)| {
-            checked_set == kept && at.elapsed() < DRIVE_CHECK_INTERVAL
+            checked_set == surviving && at.elapsed() < DRIVE_CHECK_INTERVAL
         };
         if !self.rebuildable.is_some_and(is_known) {
-            self.rebuildable = self.targets(kept).map(|_| (kept, Instant::now()));
+            self.rebuildable = self.targets(surviving).map(|_| (surviving, Instant::now()));
         }
         self.rebuildable.is_some()
     }
 
-    /// Chooses new drives for the fragments outside `kept`. Returns `None` if they can't be
+    /// Chooses new drives for the fragments outside `surviving`. Returns `None` if they can't be
     /// rebuilt, or if the write rule would not be met even then.
-    pub(super) fn targets(&self, kept: FragmentSet) -> Option<Vec<(usize, Drive)>> {
+    pub(super) fn targets(&self, surviving: FragmentSet) -> Option<Vec<(usize, Drive)>> {
         let (layout, shared) = (self.spec.layout, self.shared);
-        if self.spare_policy == SpareDrives::Forbidden || kept.len() < usize::from(layout.k()) {
+        if self.spare_policy == SpareDrives::Forbidden || surviving.len() < usize::from(layout.k())
+        {
             return None;
         }
         let needed_bytes = space_needed(layout.fragment_len(self.spec.len));
         let drives = shared.store.drives();
         let keeps = |drive: &&Drive| {
             let mut fragments = self.fragments.iter().enumerate();
-            fragments.any(|(at, it)| kept.contains(at) && it.drive() == Some(drive.id))
+            fragments.any(|(at, it)| surviving.contains(at) && it.drive() == Some(drive.id))
         };
-        let taken: Vec<&Drive> = drives.iter().filter(keeps).collect();
+        let occupied: Vec<&Drive> = drives.iter().filter(keeps).collect();
         let is_free = |drive: &&Drive| {
             self.spec.pool.can_write(drive, needed_bytes)
                 && !keeps(drive)
@@ -62,21 +63,21 @@ impl Writing<'_> {
                 && !shared.health.is_suspect(drive.id, Access::Write)
         };
         let free: Vec<&Drive> = drives.iter().filter(is_free).collect();
-        let missing = (0..self.fragments.len()).filter(|&index| !kept.contains(index));
+        let missing = (0..self.fragments.len()).filter(|&index| !surviving.contains(index));
         let missing: Vec<usize> = missing.collect();
         let mut rng = shared.rng.lock();
         let mut choose = |drives: &[&Drive], among: &[usize]| weighted(drives, among, &mut *rng);
         [Order::ByZone, Order::ByNode]
             .into_iter()
             .find_map(|order| {
-                let picked = pick(&free, &taken, missing.len(), order, &mut choose);
-                let (mut rule, mut durable) = (self.rule.clone(), kept);
+                let picked = pick(&free, &occupied, missing.len(), order, &mut choose);
+                let (mut rule, mut durable) = (self.rule.clone(), surviving);
                 for (&index, drive) in missing.iter().zip(&picked) {
                     rule.moved(index, drive);
                     durable.insert(index);
                 }
                 let picked = picked.into_iter().cloned();
-                rule.met_by(durable)
+                rule.is_met_by(durable)
                     .then(|| missing.iter().copied().zip(picked).collect())
             })
     }
@@ -99,20 +100,20 @@ impl Writing<'_> {
         }
         for index in 0..self.fragments.len() {
             if matches!(self.fragments[index], Fragment::Open(..)) {
-                self.give_up(index, "its rebuild timed out");
+                self.abandon_fragment(index, "its rebuild timed out");
             }
         }
-        self.leave_stragglers();
+        self.mark_pending_commits_lost();
     }
 
     async fn rebuild_until_enough(&mut self) -> Result<(), Unavailable> {
         self.find_committed().await;
-        if self.rule.met_by(self.durable()) {
+        if self.rule.is_met_by(self.durable()) {
             return Ok(());
         }
         // The known drive states may predate the failures.
-        self.shared.store.look_again().await;
-        while !self.rule.met_by(self.durable())
+        self.shared.store.probe_offline_drives().await;
+        while !self.rule.is_met_by(self.durable())
             && let Some(targets) = self.targets(self.durable())
         {
             self.rebuild_on(targets).await?;
@@ -133,7 +134,7 @@ impl Writing<'_> {
             .collect();
         let store = &self.shared.store;
         let checks = lost.into_iter().map(async |(index, drive, header)| {
-            let found = timeout(STALL, store.stat(drive, &header.id)).await;
+            let found = timeout(STALL_TIMEOUT, store.stat(drive, &header.id)).await;
             let has_it = found.is_ok_and(|found| found.is_ok_and(|found| found == header));
             has_it.then_some((index, drive))
         });
@@ -168,8 +169,8 @@ impl Writing<'_> {
         for (index, drive) in &targets {
             self.restart_on(*index, drive, Vec::new());
         }
-        let reading = Arc::new(Reading::new(Arc::clone(self.shared), location, &indices));
-        let fed = self.feed(&reading, &indices).await;
+        let reading = Arc::new(ReadState::new(Arc::clone(self.shared), location, &indices));
+        let fed = self.write_rebuilt(&reading, &indices).await;
         for index in reading.found_damaged() {
             if let Fragment::Durable(drive) = self.fragments[index] {
                 self.mark_lost(
@@ -184,7 +185,11 @@ impl Writing<'_> {
     }
 
     /// Writes the rebuilt blocks of the restarted fragments, and commits them.
-    async fn feed(&mut self, reading: &Arc<Reading>, begun: &[usize]) -> Result<(), Unavailable> {
+    async fn write_rebuilt(
+        &mut self,
+        reading: &Arc<ReadState>,
+        begun: &[usize],
+    ) -> Result<(), Unavailable> {
         for stripe in 0..self.spec.layout.stripes(self.spec.len) {
             let blocks = rebuild_stripe(reading, begun, stripe).await?;
             self.deliver(|index| Message::Block(blocks[&index].clone()))
@@ -204,14 +209,19 @@ const DRIVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Rebuilds the blocks of these fragments in one stripe.
 async fn rebuild_stripe(
-    reading: &Arc<Reading>,
+    reading: &Arc<ReadState>,
     fragments: &[usize],
     stripe: u64,
 ) -> Result<BTreeMap<usize, Bytes>, Unavailable> {
     let wanted = fragments
         .iter()
         .map(|&fragment| WantedBlock { fragment, stripe });
-    let mut run = Run::start(Arc::clone(reading), stripe..stripe + 1, wanted, Begun::Yes);
+    let mut run = Run::start(
+        Arc::clone(reading),
+        stripe..stripe + 1,
+        wanted,
+        ResponseBegun::Yes,
+    );
     let mut blocks = BTreeMap::new();
     while let Some(block) = run.next().await {
         let (wanted, block) = block?;

@@ -5,13 +5,13 @@
 
 use holdfast_types::{DriveId, FragmentId, Placement};
 
-use super::{Fragment, Writing};
+use super::{BlobWrite, Fragment};
 use crate::failure::FragmentFailure;
 use crate::location::fragment_index;
 use crate::put::quorum::FragmentSet;
 use crate::put::{Debt, QuorumLost, Receipt};
 
-impl Writing<'_> {
+impl BlobWrite<'_> {
     pub(super) fn quorum_lost(&self, durable: FragmentSet) -> QuorumLost {
         let reasons = self
             .fragments

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{DriveId, FragmentStore};
 
-use super::{SLOW_FACTOR, STALL, Writing};
+use super::{BlobWrite, SLOW_FACTOR, STALL_TIMEOUT};
 use crate::get::congestion::is_far;
 use crate::put::slow_drives::CommitTime;
 
-impl Writing<'_> {
+impl BlobWrite<'_> {
     /// Records commit times, comparing near drives with each other and the drives of each far zone
     /// with each other.
     pub(super) fn record_commits(&self, mut commits: Vec<CommitTime>) {
@@ -43,7 +43,7 @@ impl Writing<'_> {
         measure(index).is_some_and(|(zone, busy)| {
             let others = (0..self.fragments.len()).filter(|other| *other != index);
             let mut peers = others.filter_map(measure).filter(|it| it.0 == zone);
-            peers.any(|(_, peer)| busy <= STALL + peer * SLOW_FACTOR)
+            peers.any(|(_, peer)| busy <= STALL_TIMEOUT + peer * SLOW_FACTOR)
         })
     }
 }

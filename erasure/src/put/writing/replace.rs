@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use holdfast_types::Drive;
 
-use super::{Fragment, Stray, Writing};
+use super::{BlobWrite, Fragment, Stray};
 use crate::location::fragment_index;
 use crate::put::writer::Attempt;
 
-impl Writing<'_> {
+impl BlobWrite<'_> {
     /// Restarts lost fragments on spare drives. If there are no spares and the put would fail,
     /// retries them once on their own drives. Returns the indices of the restarted fragments.
     pub(super) fn replace_lost(&mut self, sent: &[Vec<Bytes>]) -> Vec<usize> {
@@ -23,7 +23,7 @@ impl Writing<'_> {
             self.restart_on(index, &drive, backlog(sent, index));
             replaced.push(index);
         }
-        replaced.extend(self.try_again(sent));
+        replaced.extend(self.retry_on_same_drives(sent));
         replaced
     }
 
@@ -44,18 +44,18 @@ impl Writing<'_> {
     /// Retries lost fragments on the drives that failed, if the write rule can't be met without
     /// them. A drive may have been offline only briefly. Returns the indices of the retried
     /// fragments.
-    fn try_again(&mut self, sent: &[Vec<Bytes>]) -> Vec<usize> {
+    fn retry_on_same_drives(&mut self, sent: &[Vec<Bytes>]) -> Vec<usize> {
         let mut tried = Vec::new();
-        if self.rule.met_by(self.not_lost()) {
+        if self.rule.is_met_by(self.not_lost()) {
             return tried;
         }
         for index in 0..self.fragments.len() {
             if let Fragment::Lost {
                 drive: Some(drive), ..
             } = self.fragments[index]
-                && !self.given_up.contains(index)
+                && !self.no_retry.contains(index)
             {
-                self.given_up.insert(index);
+                self.no_retry.insert(index);
                 let write = self.begin(index, drive, backlog(sent, index), Attempt::Last);
                 self.fragments[index] = Fragment::Open(write, drive);
                 tried.push(index);
@@ -66,9 +66,9 @@ impl Writing<'_> {
 
     /// Takes the spare whose failure domain holds the fewest of the remaining fragments.
     fn take_spare(&mut self) -> Option<Drive> {
-        let kept = self.not_lost();
+        let surviving = self.not_lost();
         let best = (0..self.spares.len())
-            .min_by_key(|&spare| self.rule.shared_with(&self.spares[spare], kept))?;
+            .min_by_key(|&spare| self.rule.count_in_domain_of(&self.spares[spare], surviving))?;
         Some(self.spares.remove(best))
     }
 }

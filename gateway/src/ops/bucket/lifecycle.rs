@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_metadata::buckets::lifecycle::{
-    Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules,
-    NoncurrentExpiration, Standing, Subject, Transition, TransitionTime,
+    Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules, LifecycleState,
+    NoncurrentExpiration, Subject, Transition, TransitionTime,
 };
 use holdfast_metadata::model::{Bucket, Version};
 use holdfast_metadata::storage_class::{self, is_aws_class};
@@ -159,9 +159,9 @@ impl Handler {
             key,
             size,
             tags: Some(tags),
-            standing: Standing::Current { written_ms },
+            state: LifecycleState::Current { written_ms },
         };
-        notice(rules.expiry_of(&subject, self.metadata.lifecycle_day()))
+        notice(rules.expiry_time(&subject, self.metadata.lifecycle_day()))
     }
 
     /// Like `expiration`, for a stored version.
@@ -186,7 +186,7 @@ impl Handler {
         begun_ms: u64,
     ) -> Option<LifecycleNotice> {
         let rules = self.rules(bucket).await?;
-        notice(rules.abort_of(key, begun_ms, self.metadata.lifecycle_day()))
+        notice(rules.upload_abort_time(key, begun_ms, self.metadata.lifecycle_day()))
     }
 
     async fn rules(&self, bucket: &Bucket) -> Option<Arc<LifecycleRules>> {

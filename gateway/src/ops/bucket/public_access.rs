@@ -100,7 +100,7 @@ impl Handler {
         setting: &str,
         deletion: BucketAccessChange,
     ) -> Result<(), S3Error> {
-        if self.request.is_released_limited_key() {
+        if self.request.is_legacy_limited_key() {
             let marker = Some(DELETED_MARKER.to_owned());
             return self.set_setting(&input.bucket, setting, marker).await;
         }

@@ -71,7 +71,7 @@ impl Handler {
             bucket: input.bucket.as_str().to_owned(),
             key: input.key.as_bytes().to_vec(),
             blob,
-            taken_len: None,
+            prefix_len: None,
             etag: chosen.etag(op, &digests.md5).as_str().to_owned(),
             attributes: Attributes {
                 access,

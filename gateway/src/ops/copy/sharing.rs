@@ -8,7 +8,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use holdfast_metadata::objects::protection::{Strengthen, WeakBlob, protects};
+use holdfast_metadata::objects::protection::{QueueUnderprotected, UnderprotectedBlob, protects};
 use holdfast_metadata::placement::reencode::BlobOwner;
 use holdfast_s3::error::S3Error;
 use holdfast_types::BlobLocation;
@@ -60,12 +60,12 @@ impl Handler {
             return Ok(());
         }
         let weak = self.weak_blobs(plan, found, all(), target).await?;
-        let blobs = weak.into_iter().map(|it| WeakBlob {
+        let blobs = weak.into_iter().map(|it| UnderprotectedBlob {
             blob: it.blob,
             region: it.placement.region,
             owner: owner.clone(),
         });
-        let queued = self.metadata.strengthen(Strengthen {
+        let queued = self.metadata.queue_underprotected(QueueUnderprotected {
             blobs: blobs.collect(),
             are_owners_stored: false,
         });

@@ -161,7 +161,7 @@ impl Candidates {
         let mut locations = Vec::new();
         if !is_here && gateway.blobs.region_count() >= 3 {
             // If the query fails or times out, use the known location.
-            let found = gateway.metadata.everywhere(slice.blob.blob);
+            let found = gateway.metadata.placements_in_all_regions(slice.blob.blob);
             let found = timeout(NEAREST_WAIT, found).boxed().await;
             locations = found.ok().and_then(Result::ok).unwrap_or_default();
         }

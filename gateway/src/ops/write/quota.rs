@@ -58,7 +58,7 @@ impl Handler {
         };
         let mut over = None;
         if !bucket.quota.is_none() {
-            let used = self.metadata.bucket_stored(bucket.id).await;
+            let used = self.metadata.bucket_quota_usage(bucket.id).await;
             let used = used.map_err(|e| target.error(e))?;
             over = bucket.quota.exceeded_by("bucket", used, added);
         }

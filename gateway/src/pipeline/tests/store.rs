@@ -87,7 +87,7 @@ impl RecordingStore {
                 replication: Default::default(),
                 owner: AccountId::FIRST,
                 mode: Default::default(),
-                account_room: Default::default(),
+                account_remaining: Default::default(),
             },
             account_has_quota: false,
             tags: Default::default(),

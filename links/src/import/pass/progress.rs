@@ -2,7 +2,7 @@
 //! is one walk over the source bucket, which copies or compares each key.
 //!
 //! A pass works on many keys at once, but adds them to its totals in listing order. While a large
-//! object is being copied, the totals would therefore stand still. [`KeysAhead`] prevents that: it
+//! object is being copied, the totals would therefore stand still. [`KeysInFlight`] prevents that: it
 //! counts the bytes that have been received for keys that are not in the totals yet.
 //!
 //! The speed of a pass varies, because a repeated pass quickly skips the keys that are already
@@ -24,9 +24,9 @@ const WINDOW_MS: u64 = 60_000;
 /// The keys that a pass has started and not yet added to its totals, in listing order. Each entry
 /// is the key's size in bytes, and a counter of the bytes received for it so far.
 #[derive(Default)]
-pub(crate) struct KeysAhead(VecDeque<(u64, Arc<AtomicU64>)>);
+pub(crate) struct KeysInFlight(VecDeque<(u64, Arc<AtomicU64>)>);
 
-impl KeysAhead {
+impl KeysInFlight {
     /// Appends a key whose versions have `bytes` in total. Returns the counter to which the
     /// download adds the bytes that it receives.
     pub(crate) fn push(&mut self, bytes: u64) -> Arc<AtomicU64> {
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn bytes_count_until_their_key_does() {
-        let mut ahead = KeysAhead::default();
+        let mut ahead = KeysInFlight::default();
         ahead.push(100).store(40, Ordering::Relaxed);
         ahead.push(10).store(25, Ordering::Relaxed);
         assert_eq!(ahead.received_bytes(), 50);

@@ -48,7 +48,7 @@ pub(crate) enum AfterReturn {
 
 /// The details of a conflict: how a key that was changed here differs from MinIO's. `theirs` are
 /// MinIO's versions, and `current` is the current version here.
-struct Dispute {
+struct ConflictCause {
     theirs: Vec<Version>,
     current: Option<Version>,
     /// The current objects differ.
@@ -204,7 +204,7 @@ impl KeySync<'_> {
 
     /// Compares the key with MinIO's. Returns `None` if the local changes hide nothing of MinIO's,
     /// and have added nothing.
-    async fn dispute(&self, state: &KeyState) -> Result<Option<Dispute>> {
+    async fn dispute(&self, state: &KeyState) -> Result<Option<ConflictCause>> {
         let theirs = self.source.versions_of(self.key).await?;
         let is_decided_here = |own: &Version| {
             let id = &own.version_id;
@@ -217,7 +217,7 @@ impl KeySync<'_> {
             Some(_) if current_etag(&state.versions) != current_etag(&theirs) => true,
             Some(own) => self.has_other_attributes(own, theirs.first()).await?,
         };
-        let mut dispute = Dispute {
+        let mut dispute = ConflictCause {
             is_replaced,
             current: state.versions.first().cloned(),
             hides_old_version: false,
@@ -250,7 +250,7 @@ impl KeySync<'_> {
             || dispute.hides_old_version
             || !dispute.removed.is_empty()
             || !dispute.relabelled.is_empty();
-        Ok(differs.then_some(Dispute { theirs, ..dispute }))
+        Ok(differs.then_some(ConflictCause { theirs, ..dispute }))
     }
 
     /// Given an upload here with the same bytes as MinIO's object, returns whether its metadata or
@@ -285,7 +285,7 @@ impl KeySync<'_> {
 
     /// Replaces the local state with MinIO's. The ordinary comparison that follows restores deleted
     /// versions.
-    async fn restore_minio_state(&self, dispute: &Dispute, space: &Space) -> Result<()> {
+    async fn restore_minio_state(&self, dispute: &ConflictCause, space: &Space) -> Result<()> {
         let (engine, refused) = (self.engine, |it: &str| {
             TransferError::Refused(it.to_owned())
         });
@@ -322,7 +322,7 @@ impl KeySync<'_> {
 
     /// Records MinIO's versions as seen, so that the ordinary comparison does not report the same
     /// conflict again.
-    async fn record_minio_versions(&self, dispute: &Dispute) -> Result<()> {
+    async fn record_minio_versions(&self, dispute: &ConflictCause) -> Result<()> {
         let hidden = dispute.theirs.iter().filter(|it| {
             (it.is_current || it.version_id.is_null()) && !dispute.copied.contains(&it.version_id)
         });
@@ -345,7 +345,7 @@ fn unresolved(reason: String) -> AfterReturn {
     })
 }
 
-impl Dispute {
+impl ConflictCause {
     /// Builds the conflict's record. A choice that keeps the local state stays valid while only
     /// that state changes.
     fn difference(&self, key: &str, record: Option<&DifferenceRecord>) -> Difference {

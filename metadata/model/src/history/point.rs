@@ -45,7 +45,7 @@ impl SnapshotName {
     }
 
     /// Whether the name has the form that schedules generate.
-    pub fn is_of_schedule(&self) -> bool {
+    pub fn is_schedule_name(&self) -> bool {
         self.0.split_once('-').is_some_and(|(interval, time)| {
             let number = interval.strip_suffix(['s', 'm', 'h', 'd']);
             number.is_some_and(|it| it.parse::<u64>().is_ok()) && looks_like_time(time)

@@ -41,20 +41,20 @@ fn tags(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn subject<'s>(key: &'s str, size: u64, standing: Standing) -> Subject<'s> {
+fn subject<'s>(key: &'s str, size: u64, state: LifecycleState) -> Subject<'s> {
     Subject {
         key: key.as_bytes(),
         size,
         tags: None,
-        standing,
+        state,
     }
 }
 
-const CURRENT: Standing = Standing::Current {
+const CURRENT: LifecycleState = LifecycleState::Current {
     written_ms: WRITTEN,
 };
-const NONCURRENT: Standing = Standing::Noncurrent { since_ms: WRITTEN };
-const LONE: Standing = Standing::LoneMarker {
+const NONCURRENT: LifecycleState = LifecycleState::Noncurrent { since_ms: WRITTEN };
+const LONE: LifecycleState = LifecycleState::LoneMarker {
     written_ms: WRITTEN,
 };
 
@@ -75,8 +75,8 @@ fn days_end_at_the_next_midnight() {
 
 #[test]
 fn each_action_is_about_its_own_standing() {
-    let at = |rule: LifecycleRule, standing| {
-        LifecycleRules(vec![rule]).look_at_ms(&subject("k", 1, standing), DAY)
+    let at = |rule: LifecycleRule, state| {
+        LifecycleRules(vec![rule]).next_check_ms(&subject("k", 1, state), DAY)
     };
     let date = |at_ms| LifecycleRule {
         expiration: Some(Expiration::AtMs(at_ms)),
@@ -103,7 +103,11 @@ fn each_action_is_about_its_own_standing() {
         assert_eq!(at(rule.clone(), CURRENT), current, "{rule:?}");
         assert_eq!(at(rule.clone(), LONE), marker, "{rule:?}");
         assert_eq!(at(rule.clone(), NONCURRENT), noncurrent, "{rule:?}");
-        assert_eq!(at(rule.clone(), Standing::MarkerAbove), None, "{rule:?}");
+        assert_eq!(
+            at(rule.clone(), LifecycleState::MarkerOverVersions),
+            None,
+            "{rule:?}"
+        );
     }
 }
 
@@ -115,22 +119,29 @@ fn a_filter_holds_as_a_whole() {
         larger_than: Some(10),
         smaller_than: Some(20),
     };
-    let fits = |key: &str, size, known: Option<&BTreeMap<String, String>>| {
-        filter.fits(&Subject {
+    let matches_version = |key: &str, size, known: Option<&BTreeMap<String, String>>| {
+        filter.matches_version(&Subject {
             tags: known,
             ..subject(key, size, CURRENT)
         })
     };
     let both = tags(&[("a", "1"), ("b", "2"), ("c", "3")]);
-    assert!(fits("logs/x", 11, Some(&both)));
-    assert!(fits("logs/", 19, Some(&both)));
-    assert!(fits("logs/x", 15, None), "unknown tags may be any");
-    assert!(!fits("log", 15, Some(&both)));
-    assert!(!fits("logs/x", 10, Some(&both)));
-    assert!(!fits("logs/x", 20, Some(&both)));
-    assert!(!fits("logs/x", 15, Some(&tags(&[("a", "1")]))));
-    assert!(!fits("logs/x", 15, Some(&tags(&[("a", "1"), ("b", "")]))));
-    assert!(!fits("logs/x", 15, Some(&BTreeMap::new())));
+    assert!(matches_version("logs/x", 11, Some(&both)));
+    assert!(matches_version("logs/", 19, Some(&both)));
+    assert!(
+        matches_version("logs/x", 15, None),
+        "unknown tags may be any"
+    );
+    assert!(!matches_version("log", 15, Some(&both)));
+    assert!(!matches_version("logs/x", 10, Some(&both)));
+    assert!(!matches_version("logs/x", 20, Some(&both)));
+    assert!(!matches_version("logs/x", 15, Some(&tags(&[("a", "1")]))));
+    assert!(!matches_version(
+        "logs/x",
+        15,
+        Some(&tags(&[("a", "1"), ("b", "")]))
+    ));
+    assert!(!matches_version("logs/x", 15, Some(&BTreeMap::new())));
 }
 
 #[test]
@@ -140,14 +151,14 @@ fn the_earliest_rule_decides_and_none_decides_early() {
     let decide = |now_ms| rules.decide(&subject, 0, DAY, now_ms);
     assert_eq!(
         decide(AFTER_THREE_DAYS - 1),
-        Verdict::NotBefore(AFTER_THREE_DAYS)
+        Decision::NotBefore(AFTER_THREE_DAYS)
     );
-    assert_eq!(decide(AFTER_THREE_DAYS), Verdict::Now(&rules.0[1]));
-    let (at_ms, rule) = rules.expiry_of(&subject, DAY).unwrap();
+    assert_eq!(decide(AFTER_THREE_DAYS), Decision::Now(&rules.0[1]));
+    let (at_ms, rule) = rules.expiry_time(&subject, DAY).unwrap();
     assert_eq!((at_ms, rule), (AFTER_THREE_DAYS, &rules.0[1]));
     assert_eq!(
         LifecycleRules::default().decide(&subject, 0, DAY, u64::MAX),
-        Verdict::Never
+        Decision::Never
     );
 }
 
@@ -160,11 +171,11 @@ fn newer_versions_are_counted_when_the_days_are_over() {
         (
             9,
             AFTER_THREE_DAYS - 1,
-            Verdict::NotBefore(AFTER_THREE_DAYS),
+            Decision::NotBefore(AFTER_THREE_DAYS),
         ),
-        (2, AFTER_THREE_DAYS, Verdict::Now(&rules.0[0])),
-        (1, AFTER_THREE_DAYS, Verdict::NotBefore(after_five)),
-        (0, after_five, Verdict::Now(&rules.0[1])),
+        (2, AFTER_THREE_DAYS, Decision::Now(&rules.0[0])),
+        (1, AFTER_THREE_DAYS, Decision::NotBefore(after_five)),
+        (0, after_five, Decision::Now(&rules.0[1])),
     ] {
         assert_eq!(
             rules.decide(&subject, newer, DAY, now_ms),
@@ -173,8 +184,8 @@ fn newer_versions_are_counted_when_the_days_are_over() {
         );
     }
     let alone = LifecycleRules(vec![drops(3, 2)]);
-    assert_eq!(alone.decide(&subject, 1, DAY, u64::MAX), Verdict::Never);
-    assert_eq!(rules.kept_newer(b"k"), BTreeSet::from([2]));
+    assert_eq!(alone.decide(&subject, 1, DAY, u64::MAX), Decision::Never);
+    assert_eq!(rules.keep_newer_counts(b"k"), BTreeSet::from([2]));
 }
 
 #[test]
@@ -184,10 +195,10 @@ fn uploads_are_about_their_prefix() {
     only.filter.prefix = "in/".to_owned();
     let rules = LifecycleRules(vec![expires(1), only]);
     assert_eq!(
-        rules.abort_of(b"in/x", WRITTEN, DAY),
+        rules.upload_abort_time(b"in/x", WRITTEN, DAY),
         Some((AFTER_THREE_DAYS, &rules.0[1]))
     );
-    assert_eq!(rules.abort_of(b"out/x", WRITTEN, DAY), None);
+    assert_eq!(rules.upload_abort_time(b"out/x", WRITTEN, DAY), None);
 }
 
 #[test]
@@ -200,8 +211,8 @@ fn rules_are_kept_as_json() {
         serde_json::from_str::<LifecycleRules>(&json).unwrap(),
         rules
     );
-    assert!(rules.look_at_tags());
-    assert!(!LifecycleRules(vec![expires(1)]).look_at_tags());
+    assert!(rules.filter_on_tags());
+    assert!(!LifecycleRules(vec![expires(1)]).filter_on_tags());
 }
 
 #[test]

@@ -113,7 +113,7 @@ pub(crate) fn by_name(name: &str) -> Statement<'_> {
 }
 
 async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
-    let row = locks::fetch_under(tx, Lock::policy(name).exclusive(), by_name(name)).await?;
+    let row = locks::lock_and_fetch(tx, Lock::policy(name).exclusive(), by_name(name)).await?;
     row.ok_or(MetadataError::NotFound("policy"))?.json(0)
 }
 
@@ -123,7 +123,7 @@ async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
 /// `NoSuchBucket`; `NotFound` if there is no such policy.
 #[command(shapes_new_bytes)]
 pub async fn set_bucket_policy(tx: &mut Tx<'_>, bucket: &str, policy: &str) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::bucket(bucket).exclusive()])
+    tx.run_sequentially(&[Lock::bucket(bucket).exclusive()])
         .await?;
     require(tx, policy).await?;
     let changed = tx
@@ -141,6 +141,6 @@ pub async fn set_bucket_policy(tx: &mut Tx<'_>, bucket: &str, policy: &str) -> R
 
 /// Keeps a policy from being deleted until the transaction ends.
 pub(crate) async fn require(tx: &mut Tx<'_>, name: &str) -> Result<()> {
-    let row = locks::fetch_under(tx, Lock::policy(name).share(), by_name(name)).await?;
+    let row = locks::lock_and_fetch(tx, Lock::policy(name).share(), by_name(name)).await?;
     row.map(|_| ()).ok_or(MetadataError::NotFound("policy"))
 }

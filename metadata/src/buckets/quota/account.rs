@@ -45,7 +45,7 @@ pub(crate) use account_total;
 /// An SQL expression: how much of `$limit` the owner of the row `buckets` has left. If that limit
 /// is not set, it is NULL and nothing is summed. `ABS` keeps a total that has drifted below zero
 /// from overflowing the difference.
-macro_rules! account_room {
+macro_rules! account_remaining {
     ($limit:literal, $amount:literal) => {
         concat!(
             "(SELECT accounts.", $limit, " - ABS(", $crate::buckets::quota::account::account_total!($amount),
@@ -54,22 +54,25 @@ macro_rules! account_room {
         )
     };
 }
-pub(crate) use account_room;
+pub(crate) use account_remaining;
 
-/// The two columns that [`read_room`] reads.
-macro_rules! room_columns {
+/// The two columns that [`read_remaining_quota`] reads.
+macro_rules! remaining_quota_columns {
     () => {
         concat!(
-            $crate::buckets::quota::account::account_room!("quota_bytes", "bytes + part_bytes"),
+            $crate::buckets::quota::account::account_remaining!(
+                "quota_bytes",
+                "bytes + part_bytes"
+            ),
             ", ",
-            $crate::buckets::quota::account::account_room!("quota_objects", "versions")
+            $crate::buckets::quota::account::account_remaining!("quota_objects", "versions")
         )
     };
 }
-pub(crate) use room_columns;
+pub(crate) use remaining_quota_columns;
 
-/// Reads [`room_columns!`], which start at `first`.
-pub(crate) fn read_room(row: &Row, first: usize) -> Result<RemainingQuota> {
+/// Reads [`remaining_quota_columns!`], which start at `first`.
+pub(crate) fn read_remaining_quota(row: &Row, first: usize) -> Result<RemainingQuota> {
     let remaining = |column| {
         let remaining = row.optional_signed(column)?;
         Ok::<_, MetadataError>(remaining.map(|remaining| remaining.max(0).unsigned_abs()))

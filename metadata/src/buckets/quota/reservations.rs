@@ -49,13 +49,13 @@ pub(super) struct Reservation {
 
 /// The quota that a write needs in its bucket and in its account.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Needed {
+pub(super) struct QuotaDemand {
     pub(super) in_bucket: Usage,
     pub(super) in_account: Usage,
 }
 
-impl Needed {
-    pub(super) const fn alone(more: Usage) -> Self {
+impl QuotaDemand {
+    pub(super) const fn single_write(more: Usage) -> Self {
         Self {
             in_bucket: more,
             in_account: more,
@@ -74,7 +74,7 @@ impl Reservations {
 
     /// Returns the sum of the reservations, over all accounts, that were released since this
     /// transaction began.
-    pub(super) fn released_meanwhile(&self) -> Usage {
+    pub(super) fn released_since_start(&self) -> Usage {
         let (now, start) = (*self.ledger.released.lock(), self.released_at_start);
         Usage {
             versions: now.versions.wrapping_sub(start.versions),
@@ -110,7 +110,7 @@ impl Reservations {
     pub(super) fn needed(
         &self,
         reservation: &Reservation,
-    ) -> (Needed, impl Future<Output = ()> + Send + use<>) {
+    ) -> (QuotaDemand, impl Future<Output = ()> + Send + use<>) {
         let mut receiver = self.ledger.entries.subscribe();
         let entries = receiver.borrow_and_update();
         let (earlier, own) =
@@ -122,7 +122,7 @@ impl Reservations {
         let (own, earlier) = (&own[0], earlier.iter().filter(unseen));
         let in_bucket = earlier.clone().filter(|it| it.bucket == own.bucket);
         let in_account = earlier.filter(|it| it.account == own.account);
-        let needed = Needed {
+        let needed = QuotaDemand {
             in_bucket: in_bucket.map(|it| it.more).fold(own.more, sum),
             in_account: in_account.map(|it| it.more).fold(own.more, sum),
         };

@@ -3,7 +3,7 @@
 
 use holdfast_metadata_macros::command;
 
-use crate::buckets::commands::lock_for_publish;
+use crate::buckets::commands::lock_shared;
 use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::sql::{Tx, values};
@@ -57,7 +57,7 @@ async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<
 /// Locks the bucket or access key against deletion, which would leave the limit behind.
 async fn lock(tx: &mut Tx<'_>, subject: RateLimited, name: &str) -> Result<()> {
     if subject == RateLimited::Bucket {
-        return lock_for_publish(tx, name).await.map(drop);
+        return lock_shared(tx, name).await.map(drop);
     }
     let key = tx
         .fetch_one(

@@ -6,7 +6,7 @@
 //! on a drive although no placement lists it.
 //!
 //! A drive may be removed while a write, repair or re-encode that chose it is in progress. Any
-//! transaction that puts a drive into a placement must therefore call [`removed_of`] after its
+//! transaction that puts a drive into a placement must therefore call [`removed_among`] after its
 //! first write, and then fail or record the fragment as a debt. A transaction that checked just
 //! before the removal committed may still commit after it. A scan for the drive's placements must
 //! therefore run (again) once all transactions from that time have ended (`Metadata::running`).
@@ -51,15 +51,15 @@ pub(crate) async fn set_duty(
 
 /// Deletes a batch of the stray and reservation records of a removed drive, whose files can no
 /// longer be deleted. Returns whether more may remain. Repair does not rely on this to avoid the
-/// drive, because it checks [`removed_of`].
-pub(crate) async fn forget_strays_of(tx: &mut Tx<'_>, drive: DriveId) -> Result<bool> {
+/// drive, because it checks [`removed_among`].
+pub(crate) async fn delete_stray_records(tx: &mut Tx<'_>, drive: DriveId) -> Result<bool> {
     let number = tx.drives().stored_number(Some(drive))?;
     strays::delete_batch_of_drive(tx, number).await
 }
 
 /// Returns those of the given drive numbers, which may be in any order, whose drives were
 /// permanently removed.
-pub(crate) async fn removed_of(
+pub(crate) async fn removed_among(
     tx: &mut Tx<'_>,
     drives: impl IntoIterator<Item = u32>,
 ) -> Result<Vec<u32>> {

@@ -4,7 +4,7 @@ use holdfast_macros::boxed;
 use holdfast_types::DriveId;
 
 use crate::cluster::drives::DriveDuty;
-use crate::cluster::drives::commands::{forget_strays_of, set_duty};
+use crate::cluster::drives::commands::{delete_stray_records, set_duty};
 use crate::error::Result;
 use crate::handle::{Metadata, run_command};
 
@@ -30,7 +30,7 @@ impl Metadata {
         let was_changed = run_command!(self, set_duty(drive, from, to))?;
         if was_changed
             && to == DriveDuty::Removed
-            && let Err(error) = self.forget_strays_of(drive).await
+            && let Err(error) = self.delete_stray_records(drive).await
         {
             // The drive is removed regardless. The later scan for its fragments clears these
             // records.
@@ -45,8 +45,8 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`. Some records may remain, and the call is safe to repeat.
     #[boxed]
-    pub async fn forget_strays_of(&self, drive: DriveId) -> Result<()> {
-        while run_command!(self, forget_strays_of(drive))? {}
+    pub async fn delete_stray_records(&self, drive: DriveId) -> Result<()> {
+        while run_command!(self, delete_stray_records(drive))? {}
         Ok(())
     }
 }

@@ -34,13 +34,13 @@ pub(crate) fn record(row: &Row) -> Result<DriveRecord> {
             .find(|known| known.as_str() == duty)
             .ok_or_else(|| MetadataError::Corrupt(format!("a drive's duty is `{duty}`")))?,
         since_ms: row.number(2)?,
-        drive: described(row, 3)?,
+        drive: read_drive(row, 3)?,
     })
 }
 
 /// Reads a drive from its `detail` in column `at` and its class in the next column. Returns `None`
 /// if only its number is known.
-pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>> {
+pub(crate) fn read_drive(row: &Row, at: usize) -> Result<Option<Drive>> {
     let class = row.text(at + 1)?.parse::<DriveClass>();
     let class = class.map_err(|error| MetadataError::Corrupt(error.to_string()))?;
     let drive: Option<Drive> = row.optional_json(at)?;

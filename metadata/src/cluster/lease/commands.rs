@@ -53,7 +53,7 @@ impl Apply for TakeLease {
         // The commands that renew, end or raise a lease don't take its advisory lock, and only lock
         // its row. So take both locks, so that none of them runs between this read and the update.
         let locked = Statement::new(concat!(lease_row!(), " FOR UPDATE"), values![&self.name]);
-        let row = locks::fetch_under(tx, Lock::lease(&self.name).exclusive(), locked).await?;
+        let row = locks::lock_and_fetch(tx, Lock::lease(&self.name).exclusive(), locked).await?;
         let locked = read_lease(&row.ok_or(MetadataError::NotFound("lease"))?, 0)?;
         // Read the time after locking, because the lock may have taken a while.
         let now_ms = tx.database_now_ms().await?;
@@ -178,7 +178,7 @@ impl Apply for EndLeases {
 /// Ensures that the next holder of a lease gets a generation above `seen`, because a restored
 /// database may have lost later generations. A holder with a lower generation loses the lease.
 #[command]
-pub async fn raise_lease(tx: &mut Tx<'_>, name: &str, seen: u64) -> Result<()> {
+pub async fn bump_lease_generation(tx: &mut Tx<'_>, name: &str, seen: u64) -> Result<()> {
     tx.execute(
         "INSERT INTO worker_leases \
          (name, generation, holder, holder_name, since_ms, until_ms) \
@@ -222,7 +222,7 @@ impl LeaseTerm {
                 values![&self.name],
             );
             let lock = Lock::lease(&self.name).share();
-            let row = locks::fetch_under(tx, lock, generation).await?;
+            let row = locks::lock_and_fetch(tx, lock, generation).await?;
             let now = row.map(|row| row.number(0)).transpose()?;
             let is_held = match self.task {
                 _ if now != Some(self.generation) => false,

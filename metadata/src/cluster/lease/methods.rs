@@ -47,10 +47,10 @@ impl Metadata {
         }
     }
 
-    /// Returns whether an action that cannot be fenced may begin now. See [`Fence::is_good`].
+    /// Returns whether an action that cannot be fenced may begin now. See [`Fence::is_unexpired`].
     /// Always true for a handle without a lease.
     pub fn may_act(&self) -> bool {
-        self.fence.as_ref().is_none_or(Fence::is_good)
+        self.fence.as_ref().is_none_or(Fence::is_unexpired)
     }
 
     /// Returns whether the database is embedded, so that no other process can use it.

@@ -25,7 +25,7 @@ use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
 /// Gives the epoch an id if it has none.
 #[command]
-pub async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
+pub async fn ensure_epoch_id(tx: &mut Tx<'_>) -> Result<()> {
     let row = Claim::Held.row(Uuid::new_v4());
     tx.execute(
         "INSERT INTO meta (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
@@ -145,11 +145,13 @@ pub async fn acknowledge_marks(
 #[command]
 pub async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
     let Mark { epoch, counter } = mark;
-    if !lock_if(tx, epoch, Claim::Held).await? || counter <= queries::issued(tx, drive).await? {
+    if !lock_epoch_if_current(tx, epoch, Claim::Held).await?
+        || counter <= queries::issued(tx, drive).await?
+    {
         return Ok(false);
     }
     set(tx, EPOCH_ROW, &Claim::Waiting.row(epoch.id)).await?;
-    await_reconcile(tx).await?;
+    set_reconcile_pending(tx).await?;
     Ok(true)
 }
 
@@ -165,7 +167,7 @@ pub(crate) async fn note_lost_commits(tx: &mut Tx<'_>) -> Result<()> {
     if let Some((id, Claim::Held)) = row.as_deref().and_then(Claim::parse_row) {
         set(tx, EPOCH_ROW, &Claim::Waiting.row(id)).await?;
     }
-    await_reconcile(tx).await
+    set_reconcile_pending(tx).await
 }
 
 /// Decides whether a restored database gets the drives. With `granted`, it does, and a new epoch
@@ -177,7 +179,7 @@ pub(crate) async fn decide_claim(
     claim: Claim,
     granted: Option<u64>,
 ) -> Result<bool> {
-    if !lock_if(tx, epoch, claim).await? {
+    if !lock_epoch_if_current(tx, epoch, claim).await? {
         return Ok(false);
     }
     match granted {
@@ -194,13 +196,17 @@ pub(crate) async fn decide_claim(
 #[command]
 pub async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
     set(tx, EPOCH_ROW, &Claim::Forced.row(Uuid::new_v4())).await?;
-    await_reconcile(tx).await
+    set_reconcile_pending(tx).await
 }
 
 /// Records that the files of a rolled-back drive were compared with the metadata. Does nothing if
 /// another rollback was detected after `behind_since_ms`.
 #[command]
-pub async fn note_compared(tx: &mut Tx<'_>, drive: DriveId, behind_since_ms: u64) -> Result<()> {
+pub async fn record_drive_reconciled(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    behind_since_ms: u64,
+) -> Result<()> {
     tx.execute(
         "UPDATE drive_marks SET behind_ms = 0 WHERE drive_id = $1 AND behind_ms = $2",
         values![drive.as_bytes().as_slice(), behind_since_ms],
@@ -210,12 +216,16 @@ pub async fn note_compared(tx: &mut Tx<'_>, drive: DriveId, behind_since_ms: u64
 }
 
 /// Locks the epoch's row if it still has this epoch and claim. Returns whether it does.
-pub(crate) async fn lock_if(tx: &mut Tx<'_>, epoch: Epoch, claim: Claim) -> Result<bool> {
+pub(crate) async fn lock_epoch_if_current(
+    tx: &mut Tx<'_>,
+    epoch: Epoch,
+    claim: Claim,
+) -> Result<bool> {
     let row = claim.row(epoch.id);
     tx.exists(LOCK_EPOCH, values![EPOCH_ROW, &row]).await
 }
 
-pub(crate) async fn await_reconcile(tx: &mut Tx<'_>) -> Result<()> {
+pub(crate) async fn set_reconcile_pending(tx: &mut Tx<'_>) -> Result<()> {
     let now_ms = tx.now_ms().to_string();
     set(tx, "reconcile_pending", &now_ms).await
 }

@@ -18,7 +18,7 @@ use crate::sql::{Reads, Statement, Tx, values};
 /// Registers master keys by name. This must happen before a key wraps its first data key. A
 /// retired key stays retired.
 #[command]
-pub async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()> {
+pub async fn register_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()> {
     let now_ms = tx.now_ms();
     for key in &keys {
         tx.execute(
@@ -33,7 +33,7 @@ pub async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()>
 
 /// The condition under which a master key may be retired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Retiring {
+pub(crate) enum RetireCondition {
     /// The key wraps nothing.
     Unused,
     /// No process has the key any more. It may still wrap data keys.
@@ -44,7 +44,7 @@ pub(crate) enum Retiring {
 pub(crate) async fn retire_master_key(
     tx: &mut Tx<'_>,
     key: String,
-    retiring: Retiring,
+    condition: RetireCondition,
 ) -> Result<bool> {
     let key = &key;
     let mut reads = Reads::new();
@@ -57,9 +57,9 @@ pub(crate) async fn retire_master_key(
     row.ok_or(MetadataError::NotFound("master key"))?;
     let mut processes = cluster::queries::processes(tx).await?;
     processes.retain(ProcessHeartbeat::may_serve);
-    let is_used = match retiring {
-        Retiring::Lost => processes.iter().any(|it| it.process.has_master_key(key)),
-        Retiring::Unused => {
+    let is_used = match condition {
+        RetireCondition::Lost => processes.iter().any(|it| it.process.has_master_key(key)),
+        RetireCondition::Unused => {
             // The stored choice of wrapping key is ignored if the store is no longer a cluster.
             let wraps =
                 !processes.is_empty() && wrapping_key::decided(tx).await?.as_ref() == Some(key);
@@ -82,7 +82,7 @@ pub(crate) async fn retire_master_key(
 /// Fails with `KeyRetired` if the master key that wraps a blob's data key was retired.
 pub(crate) async fn check(tx: &mut Tx<'_>, seal: &Seal) -> Result<()> {
     match &seal.master_key {
-        Some(key) => hold_key(tx, key).await,
+        Some(key) => lock_unretired_key(tx, key).await,
         None => Ok(()),
     }
 }
@@ -96,8 +96,8 @@ fn is_retired(key: &str) -> Statement<'_> {
 
 /// Keeps a master key from being retired until the transaction ends. Fails with `KeyRetired` if it
 /// is already retired.
-pub(crate) async fn hold_key(tx: &mut Tx<'_>, key: &str) -> Result<()> {
-    let row = locks::fetch_under(tx, Lock::master_key(key).share(), is_retired(key)).await?;
+pub(crate) async fn lock_unretired_key(tx: &mut Tx<'_>, key: &str) -> Result<()> {
+    let row = locks::lock_and_fetch(tx, Lock::master_key(key).share(), is_retired(key)).await?;
     match row.map(|row| row.truth(0)).transpose()? {
         Some(false) => Ok(()),
         Some(true) | None => Err(MetadataError::KeyRetired),
@@ -107,7 +107,7 @@ pub(crate) async fn hold_key(tx: &mut Tx<'_>, key: &str) -> Result<()> {
 /// Stores data keys that were rewrapped with another master key, skipping those that changed since
 /// they were read. Returns the number stored.
 pub(crate) async fn rewrap(tx: &mut Tx<'_>, to: String, keys: Vec<Rewrapped>) -> Result<u64> {
-    hold_key(tx, &to).await?;
+    lock_unretired_key(tx, &to).await?;
     let mut done = 0;
     for rewrapped in &keys {
         done += blobs::rewrap(tx, rewrapped, &to).await?;

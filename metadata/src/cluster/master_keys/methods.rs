@@ -2,7 +2,7 @@
 
 use holdfast_macros::boxed;
 
-use crate::cluster::master_keys::commands::{Retiring, retire_master_key, rewrap};
+use crate::cluster::master_keys::commands::{RetireCondition, retire_master_key, rewrap};
 use crate::error::Result;
 use crate::handle::{Metadata, run_command};
 use crate::model::Rewrapped;
@@ -16,7 +16,7 @@ impl Metadata {
     /// `NotFound`.
     #[boxed]
     pub async fn retire_master_key(&self, key: &str) -> Result<bool> {
-        self.retire(key, Retiring::Unused).await
+        self.retire(key, RetireCondition::Unused).await
     }
 
     /// Retires a master key that no process of the cluster has, and gives up the data that it
@@ -27,12 +27,12 @@ impl Metadata {
     /// `NotFound`.
     #[boxed]
     pub async fn give_up_master_key(&self, key: &str) -> Result<bool> {
-        self.retire(key, Retiring::Lost).await
+        self.retire(key, RetireCondition::Lost).await
     }
 
-    async fn retire(&self, key: &str, retiring: Retiring) -> Result<bool> {
+    async fn retire(&self, key: &str, condition: RetireCondition) -> Result<bool> {
         let key = key.to_owned();
-        run_command!(self, retire_master_key(key, retiring))
+        run_command!(self, retire_master_key(key, condition))
     }
 
     /// Stores data keys that were rewrapped with master key `to`, skipping those that changed since

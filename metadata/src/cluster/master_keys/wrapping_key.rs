@@ -8,7 +8,7 @@
 //! The wrapping key changes only when all processes have both that key and a newer one. A process
 //! that starts without the wrapping key does not change the choice, and must not serve.
 
-use crate::cluster::master_keys::commands::admit_master_keys;
+use crate::cluster::master_keys::commands::register_master_keys;
 use crate::cluster::settings::commands::put_setting;
 use crate::cluster::{self, ClusterProcess, MasterKeysInUse, ProcessHeartbeat, settings};
 use crate::error::Result;
@@ -31,9 +31,9 @@ pub(crate) async fn was_unshared(tx: &mut Tx<'_>) -> Result<bool> {
 /// Records the operator's confirmation that stopped processes also have the master key. Does
 /// nothing while a running process lacks it.
 pub(crate) async fn confirm_shared(tx: &mut Tx<'_>) -> Result<()> {
-    tx.fetch_in_turn(&[Lock::wrapping_key().exclusive()])
+    tx.run_sequentially(&[Lock::wrapping_key().exclusive()])
         .await?;
-    if !KeyFacts::read(tx).await?.is_unshared() {
+    if !KeyInventory::read(tx).await?.is_unshared() {
         tx.execute("DELETE FROM settings WHERE name = $1", values![UNSHARED])
             .await?;
     }
@@ -48,11 +48,11 @@ pub(crate) async fn decided(tx: &mut Tx<'_>) -> Result<Option<String>> {
 /// Chooses the wrapping key again, from the keys that the processes have reported.
 pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
     // Under this lock, a joining process is either seen here or sees the new choice.
-    tx.fetch_in_turn(&[Lock::wrapping_key().exclusive()])
+    tx.run_sequentially(&[Lock::wrapping_key().exclusive()])
         .await?;
-    let facts = KeyFacts::read(tx).await?;
+    let facts = KeyInventory::read(tx).await?;
     if let Some(key) = facts.replacement() {
-        admit_master_keys(tx, vec![key.clone()]).await?;
+        register_master_keys(tx, vec![key.clone()]).await?;
         let (name, value) = (SETTING, key);
         let name = name.to_owned();
         put_setting(tx, name, value).await?;
@@ -61,7 +61,7 @@ pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
 }
 
 /// The inputs of the choice. They are read under the lock, shared or exclusive.
-pub(crate) struct KeyFacts {
+pub(crate) struct KeyInventory {
     known: Vec<KnownKey>,
     /// The key that wraps, unless it was retired.
     decided: Option<String>,
@@ -69,7 +69,7 @@ pub(crate) struct KeyFacts {
     held: Vec<Vec<String>>,
 }
 
-impl KeyFacts {
+impl KeyInventory {
     pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self> {
         let mut reads = Reads::new();
         let known = reads.add(Statement::new(KNOWN_KEYS, &[]));

@@ -69,7 +69,7 @@ pub(crate) struct Observation {
     /// The first row of each queue, or `u64::MAX` for an empty queue.
     first: Floors,
     oldest_running: u64,
-    drawn: SequenceValues,
+    sequences: SequenceValues,
     times: TimeObservation,
 }
 
@@ -98,7 +98,7 @@ impl Observation {
                 history: row.signed(8)?,
             },
             oldest_running: row.number(4)?,
-            drawn: SequenceValues {
+            sequences: SequenceValues {
                 changed_blobs: row.number(5)?,
                 usage_deltas: row.number(6)?,
                 next_transaction: row.number(7)?,
@@ -112,7 +112,7 @@ impl FloorTracker {
     /// Raises the floors after a poll. A floor stays below every position at which a running
     /// transaction could still insert a row.
     pub(crate) fn advance(&mut self, observation: &Observation) {
-        let (now, before) = (observation.drawn, self.unsettled);
+        let (now, before) = (observation.sequences, self.unsettled);
         let history = observation.first.history;
         if history != self.floors.history
             || self.since.get_or_insert_with(Instant::now).elapsed() > LIFETIME

@@ -9,7 +9,7 @@ use crate::sql::{Tx, values};
 
 /// Sets a setting if it has no value yet. Returns the value in effect.
 #[command]
-pub async fn fix_setting(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<String> {
+pub async fn init_setting(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<String> {
     tx.execute(
         "INSERT INTO settings (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
         values![name, value],

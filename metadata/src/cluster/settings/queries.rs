@@ -46,7 +46,7 @@ pub async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>> {
         .await?;
     let drives = rows
         .iter()
-        .map(|row| crate::cluster::drives::queries::described(row, 0));
+        .map(|row| crate::cluster::drives::queries::read_drive(row, 0));
     drives.filter_map(Result::transpose).collect()
 }
 

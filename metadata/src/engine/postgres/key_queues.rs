@@ -52,7 +52,7 @@ pub(super) struct KeyTurn<'q> {
     earlier_turns: usize,
     /// How long this member waited while the queue was moving. It is zero if a turn ahead of it
     /// took longer than [`MAX_WAIT`].
-    pub(super) moving_time: Duration,
+    pub(super) unstalled_wait: Duration,
 }
 
 impl KeyQueues {
@@ -70,11 +70,11 @@ impl KeyQueues {
                 guard: None,
                 joined: Instant::now(),
                 earlier_turns,
-                moving_time: Duration::ZERO,
+                unstalled_wait: Duration::ZERO,
             };
             turn.guard = Some(lock.lock_owned().await);
             if let Some(queue) = self.queues.lock().get_mut(&hash) {
-                turn.moving_time = queue.begin_turn(turn.joined);
+                turn.unstalled_wait = queue.begin_turn(turn.joined);
             }
             turns.push(turn);
         }
@@ -98,7 +98,7 @@ impl KeyQueues {
 }
 
 impl KeyQueue {
-    /// Returns [`KeyTurn::moving_time`].
+    /// Returns [`KeyTurn::unstalled_wait`].
     fn begin_turn(&mut self, joined: Instant) -> Duration {
         let now = Instant::now();
         if (self.turn_began.replace(now)).is_some_and(|it| now - it > MAX_WAIT) {
@@ -190,7 +190,7 @@ mod tests {
             sleep(Duration::from_millis(arrival_ms)).await;
             let turns = queues.wait_for(vec!["hot"]).await.unwrap();
             sleep(Duration::from_millis(turn_ms)).await;
-            turns[0].moving_time.as_millis()
+            turns[0].unstalled_wait.as_millis()
         });
         assert_eq!(join_all(moving_ms).await, [0, 899, 1798, 0, 0, 900]);
     }

@@ -37,9 +37,9 @@ use tokio_util::sync::CancellationToken;
 use super::checks::commit_times::{CommitTimes, SLOW_COMMIT, SLOW_COMMIT_IN_REGIONS};
 use super::checks::standby_rule::StandbyRule;
 use super::checks::warnings::SettingsReport;
-use super::late;
-use super::pool::loans::Silence;
-use super::pool::{Pool, Pooled};
+use super::deadline_error;
+use super::pool::loans::SilenceSignal;
+use super::pool::{Pool, PooledConnection};
 use super::queues::ClientQueue;
 use crate::cluster::SlowDatabase;
 use crate::config::Failover;
@@ -66,7 +66,7 @@ const MAX_WAITING: usize = 4096;
 pub(super) const OFFLINE: &str = "PostgreSQL can't be reached";
 const UNCONFIRMED: &str =
     "waiting for a synchronous standby to catch up with the newly started PostgreSQL leader";
-const UNLEASED: &str =
+const LEASE_EXPIRED: &str =
     "no standby in another region confirms that the PostgreSQL leader is still the leader";
 const SILENT: &str = "a connection to PostgreSQL went silent";
 const UNRESPONSIVE: &str = "PostgreSQL is reachable, but no pooled connection responds: check its load, its max_connections and the network";
@@ -104,7 +104,7 @@ pub(crate) enum Access {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AbortCause {
     /// The deadline passed.
-    Late,
+    DeadlinePassed,
     /// Another server leads, or none does.
     Replaced,
     /// The connection stopped responding.
@@ -114,7 +114,7 @@ pub(crate) enum AbortCause {
 impl From<AbortCause> for MetadataError {
     fn from(abort_cause: AbortCause) -> Self {
         match abort_cause {
-            AbortCause::Late => late(),
+            AbortCause::DeadlinePassed => deadline_error(),
             AbortCause::Silent => Self::Unavailable(SILENT.to_owned()),
             AbortCause::Replaced => Self::Unavailable(OFFLINE.to_owned()),
         }
@@ -129,7 +129,7 @@ struct LeaderView {
     /// Why no leader is available, and since when.
     absence: Option<(Absence, Instant)>,
     /// Why commits could be lost.
-    trouble: Option<String>,
+    durability_problem: Option<String>,
     /// Warnings for the operator.
     warnings: Vec<String>,
     /// See [`SettingsReport::lacks_standby`]. Only reported: requests still wait for the standby.
@@ -138,7 +138,7 @@ struct LeaderView {
     doubtful_commits: u64,
     /// Whether a doubtful commit is visible to other transactions. Requests then wait for a
     /// barrier.
-    is_exposed: bool,
+    has_visible_doubtful_commit: bool,
     /// Whether a doubtful commit is still waiting for a standby. Writes are then refused.
     is_stalled: bool,
     /// The end of the *read lease*: the time until which no other server can have been promoted.
@@ -150,14 +150,14 @@ struct LeaderView {
 }
 
 impl LeaderView {
-    fn misses_leader(&self) -> bool {
+    fn lacks_leader(&self) -> bool {
         let is_overdue = |end| end < Instant::now() + read_lease::OVERDUE;
         self.absence.is_some() || self.lease_until.is_some_and(is_overdue)
     }
 
     /// Whether there is no leader and most servers do not respond, so that waiting is pointless.
     fn is_cut_off(&self) -> bool {
-        self.is_majority_silent && self.misses_leader()
+        self.is_majority_silent && self.lacks_leader()
     }
 
     /// How long a connection may have been idle, and be used without a ping.
@@ -185,7 +185,7 @@ pub(super) struct LeaderState {
     view: Sender<LeaderView>,
     wake: Notify,
     /// Set when a new connection had an unsafe `synchronous_commit`.
-    suspicion: AtomicBool,
+    saw_unsafe_setting: AtomicBool,
     /// See [`super::PostgresEngine::found_promoted`].
     pub(super) found_promoted: AtomicBool,
     failover: Option<Failover>,
@@ -212,14 +212,14 @@ impl Leader {
             output = work => Ok(output),
             () = self.replaced.cancelled() => Err(AbortCause::Replaced),
             () = self.cut_off.notified() => Err(AbortCause::Replaced),
-            () = sleep_until(deadline) => Err(AbortCause::Late),
+            () = sleep_until(deadline) => Err(AbortCause::DeadlinePassed),
         }
     }
 
     /// Like `during`, for work on a borrowed connection that may stop responding.
-    pub(crate) async fn during_loan<F: Future>(
+    pub(crate) async fn run_unless_silent<F: Future>(
         &self,
-        silent: &Silence,
+        silent: &SilenceSignal,
         deadline: Instant,
         work: F,
     ) -> Result<F::Output, AbortCause> {
@@ -236,7 +236,7 @@ impl Leader {
         let Some(rule) = &self.standby_rule else {
             return tx.control("COMMIT").await.map(|()| None);
         };
-        let settings = tx.commit_showing_standbys().await?;
+        let settings = tx.commit_and_read_standbys().await?;
         let settings = settings.filter(|(_, single_site)| !rule.is_waived(single_site.as_deref()));
         Ok(settings.and_then(|(standbys, _)| rule.violation(&standbys)))
     }
@@ -264,11 +264,11 @@ impl LeaderState {
             leader: None,
             is_confirmed: false,
             absence: None,
-            trouble: None,
+            durability_problem: None,
             warnings: Vec::new(),
             lacks_standby: false,
             doubtful_commits: 0,
-            is_exposed: false,
+            has_visible_doubtful_commit: false,
             is_stalled: false,
             lease_until: None,
             is_majority_silent: false,
@@ -277,7 +277,7 @@ impl LeaderState {
         Self {
             view: Sender::new(view),
             wake: Notify::new(),
-            suspicion: AtomicBool::new(false),
+            saw_unsafe_setting: AtomicBool::new(false),
             found_promoted: AtomicBool::new(false),
             failover,
             max_connections,
@@ -324,8 +324,8 @@ impl LeaderState {
             };
         }
         if access == Access::Writes {
-            if let Some(trouble) = &view.trouble {
-                return Admission::Refuse(trouble.clone());
+            if let Some(durability_problem) = &view.durability_problem {
+                return Admission::Refuse(durability_problem.clone());
             }
             if view.is_stalled {
                 return Admission::Refuse(TIMED_OUT.to_owned());
@@ -335,17 +335,19 @@ impl LeaderState {
             .lease_until
             .and_then(|end| Instant::now().checked_duration_since(end))
         {
-            Some(since) if since < FAILOVER_TIMEOUT => return Admission::Wait(UNLEASED),
+            Some(since) if since < FAILOVER_TIMEOUT => return Admission::Wait(LEASE_EXPIRED),
             Some(_) => {
-                return Admission::Refuse(match &view.trouble {
-                    Some(trouble) => format!("{UNLEASED}: {trouble}"),
-                    None => UNLEASED.to_owned(),
+                return Admission::Refuse(match &view.durability_problem {
+                    Some(durability_problem) => format!("{LEASE_EXPIRED}: {durability_problem}"),
+                    None => LEASE_EXPIRED.to_owned(),
                 });
             }
             None => {}
         }
         match &view.leader {
-            Some(leader) if !view.is_exposed => Admission::Proceed(Arc::clone(leader)),
+            Some(leader) if !view.has_visible_doubtful_commit => {
+                Admission::Proceed(Arc::clone(leader))
+            }
             _ => Admission::Wait(STALLED),
         }
     }
@@ -365,8 +367,8 @@ impl LeaderState {
     }
 
     /// Whether there is no leader, or no standby has confirmed it for some seconds.
-    pub(super) fn misses_leader(&self) -> bool {
-        self.view.borrow().misses_leader()
+    pub(super) fn lacks_leader(&self) -> bool {
+        self.view.borrow().lacks_leader()
     }
 
     pub(super) fn is_cut_off(&self) -> bool {
@@ -454,13 +456,13 @@ impl LeaderState {
         access: Access,
         requester: &Requester,
         deadline: Instant,
-    ) -> Result<Pooled> {
+    ) -> Result<PooledConnection> {
         let mut view = self.view.subscribe();
         let trusted_idle = view.borrow().trusted_idle();
         let connection = async {
             let place = leader.queue(access).enter(requester).await;
             let connection = leader.pool.acquire(trusted_idle).await;
-            connection.map(|it| it.holding(place))
+            connection.map(|it| it.with_queue_place(place))
         };
         let acquired = leader.during(deadline, async {
             tokio::select! {
@@ -483,12 +485,12 @@ impl LeaderState {
     }
 
     /// Records a commit that is visible to other transactions and may not have reached any standby.
-    pub(super) fn expose(&self) {
-        self.record_doubtful_commit(|view| view.is_exposed = true);
+    pub(super) fn record_visible_commit(&self) {
+        self.record_doubtful_commit(|view| view.has_visible_doubtful_commit = true);
     }
 
     /// Records a commit that timed out while it waited for a standby.
-    pub(super) fn stall(&self) {
+    pub(super) fn record_stalled_commit(&self) {
         self.record_doubtful_commit(|view| view.is_stalled = true);
     }
 
@@ -504,7 +506,7 @@ impl LeaderState {
 /// Takes the marker lock in shared mode, provided that another session already holds it. This
 /// succeeds only on the marked server, and only if that has not crashed since. `pg_locks` shows the
 /// 64-bit number as two 32-bit halves.
-pub(super) const SHARE: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM pg_locks \
+pub(super) const SHARE_MARKER: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM pg_locks \
      WHERE locktype = 'advisory' AND granted AND objsubid = 1 \
      AND (classid::bigint << 32) + objid::bigint = $1) \
      THEN pg_try_advisory_lock_shared($1) ELSE false END";
@@ -513,7 +515,7 @@ pub(super) const SHARE: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM pg_locks 
 /// waits at least for its own disk. If a standby may be promoted (`$1`), commits wait until a
 /// standby has applied them. `on` is not enough: Patroni sets `synchronous_standby_names` to `*`
 /// while there is no standby, and a backup that streams the WAL would then count as one.
-const PIN: &str = "SELECT current_setting('synchronous_commit'), set_config('synchronous_commit', \
+const PIN_SYNCHRONOUS_COMMIT: &str = "SELECT current_setting('synchronous_commit'), set_config('synchronous_commit', \
      CASE WHEN $1 OR current_setting('synchronous_commit') = 'remote_apply' THEN 'remote_apply' \
      ELSE 'on' END, false)";
 
@@ -522,7 +524,7 @@ pub(super) async fn pin(
     connection: &mut PgConnection,
     needs_standby: bool,
 ) -> Result<String, sqlx::Error> {
-    let pinned = sqlx::query_as(PIN)
+    let pinned = sqlx::query_as(PIN_SYNCHRONOUS_COMMIT)
         .bind(needs_standby)
         .fetch_one(connection);
     let (before, _): (String, String) = pinned.await?;
@@ -567,7 +569,7 @@ impl LeaderState {
 
     /// Records a new leader, or the same server after a crash. Abandons the work running on the
     /// former leader.
-    pub(super) fn lead(
+    pub(super) fn set_leader(
         self: &Arc<Self>,
         options: &PgConnectOptions,
         marker: i64,
@@ -640,7 +642,7 @@ impl LeaderState {
         marker: i64,
         replaced: &CancellationToken,
     ) -> Result<(), sqlx::Error> {
-        let share = sqlx::query_scalar(SHARE).bind(marker);
+        let share = sqlx::query_scalar(SHARE_MARKER).bind(marker);
         let is_marked: bool = share.fetch_one(&mut *connection).await?;
         if !is_marked && !mutant::active(Mutant::ListFromReplica) {
             self.wake.notify_one();
@@ -651,7 +653,7 @@ impl LeaderState {
         }
         let synchronous = pin(connection, self.needs_standby()).await?;
         if !["on", "remote_apply"].contains(&synchronous.as_str()) {
-            self.suspicion.store(true, Ordering::Relaxed);
+            self.saw_unsafe_setting.store(true, Ordering::Relaxed);
             self.wake.notify_one();
         }
         prepared::prepare(connection).await
@@ -664,25 +666,27 @@ impl LeaderState {
             (view.is_confirmed, view.absence) = (true, None);
             view.lacks_standby = false;
             if view.doubtful_commits == doubtful_commits {
-                (view.is_exposed, view.is_stalled) = (false, false);
+                (view.has_visible_doubtful_commit, view.is_stalled) = (false, false);
             }
         });
     }
 
-    /// Records a check of the leader. `trouble` is the reason why its commits could be lost, if
+    /// Records a check of the leader. `durability_problem` is the reason why its commits could be lost, if
     /// there is one.
-    pub(super) fn record_check(&self, trouble: Option<String>) {
+    pub(super) fn record_check(&self, durability_problem: Option<String>) {
         self.view.send_modify(|view| {
-            if view.trouble != trouble {
-                match &trouble {
-                    Some(trouble) => {
-                        tracing::error!("writes are refused until this is fixed: {trouble}")
+            if view.durability_problem != durability_problem {
+                match &durability_problem {
+                    Some(durability_problem) => {
+                        tracing::error!(
+                            "writes are refused until this is fixed: {durability_problem}"
+                        )
                     }
                     None => {
                         tracing::info!("PostgreSQL's commits are durable again: accepting writes")
                     }
                 }
-                view.trouble = trouble;
+                view.durability_problem = durability_problem;
             }
             view.check_count += 1;
         });
@@ -705,7 +709,7 @@ impl LeaderState {
     /// work is abandoned.
     pub(super) fn set_cut_off(&self, is_majority_silent: bool) {
         self.view.send_if_modified(|view| {
-            let is_cut_off = is_majority_silent && view.misses_leader();
+            let is_cut_off = is_majority_silent && view.lacks_leader();
             let was_cut_off = std::mem::replace(&mut view.is_majority_silent, is_cut_off);
             if is_cut_off && !was_cut_off {
                 tracing::warn!("refusing writes and strong reads: {CUT_OFF}");
@@ -761,8 +765,8 @@ impl LeaderState {
     }
 
     /// Returns and clears the flag that a new connection had an unsafe `synchronous_commit`.
-    pub(super) fn take_suspicion(&self) -> bool {
-        self.suspicion.swap(false, Ordering::Relaxed)
+    pub(super) fn take_unsafe_setting_flag(&self) -> bool {
+        self.saw_unsafe_setting.swap(false, Ordering::Relaxed)
     }
 
     /// Waits until a request needs the leader to be checked.

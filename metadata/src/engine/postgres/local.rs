@@ -209,25 +209,25 @@ impl LocalReads {
 
     /// Opens a pool to one server, and tracks its progress until a query fails.
     async fn follow(&self, name: &str, options: &PgConnectOptions) -> Result<!, sqlx::Error> {
-        let mut monitor = in_time(postgres_url::connect(options)).await?;
-        in_time(self.check_schema(&mut monitor)).await?;
+        let mut monitor = with_timeout(postgres_url::connect(options)).await?;
+        with_timeout(self.check_schema(&mut monitor)).await?;
         let opening = Replica::open(
             &mut monitor,
             options,
             self.shared.leader_state.pool_size(),
             &self.shared.engine_context,
         );
-        let replica = Arc::new(in_time(opening).await?);
+        let replica = Arc::new(with_timeout(opening).await?);
         self.observations.lock().replica = Some(Arc::clone(&replica));
         tracing::info!("the PostgreSQL server {name} serves local reads");
         loop {
-            in_time(self.check_schema(&mut monitor)).await?;
-            let defaults = in_time(default_modes(&mut monitor)).await?;
+            with_timeout(self.check_schema(&mut monitor)).await?;
+            let defaults = with_timeout(default_modes(&mut monitor)).await?;
             self.observations.lock().defaults = defaults;
             let checked = timeout(RESPONSE_TIMEOUT, replica.check_pool(&mut monitor)).await;
             checked.map_err(std::io::Error::from)?;
             for _ in 0..POLLS_PER_DEFAULTS {
-                self.record(&replica, in_time(Progress::of(&mut monitor)).await?);
+                self.record(&replica, with_timeout(Progress::of(&mut monitor)).await?);
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -250,7 +250,9 @@ impl LocalReads {
     }
 }
 
-async fn in_time<T>(work: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, sqlx::Error> {
+async fn with_timeout<T>(
+    work: impl Future<Output = Result<T, sqlx::Error>>,
+) -> Result<T, sqlx::Error> {
     timeout(RESPONSE_TIMEOUT, work)
         .await
         .map_err(std::io::Error::from)?

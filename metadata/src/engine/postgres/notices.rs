@@ -24,7 +24,7 @@ static DISPATCHER: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(WarningSu
 
 thread_local! {
     /// The warning captured while a future was polled on this thread.
-    static HEARD: RefCell<Option<String>> = const { RefCell::new(None) };
+    static CAPTURED_WARNING: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Awaits a statement, and returns its result and the last warning that came with it. The kind of
@@ -34,7 +34,7 @@ pub(super) async fn with_warning<F: Future>(statement: F) -> (F::Output, Option<
     let mut last_warning = None;
     let response = poll_fn(|context| {
         let polled = dispatcher::with_default(&DISPATCHER, || statement.as_mut().poll(context));
-        if let Some(warning) = HEARD.take() {
+        if let Some(warning) = CAPTURED_WARNING.take() {
             last_warning = Some(warning);
         }
         polled
@@ -58,7 +58,7 @@ impl Subscriber for WarningSubscriber {
     fn event(&self, event: &Event<'_>) {
         let mut text = Text(String::new());
         event.record(&mut text);
-        HEARD.set(Some(text.0));
+        CAPTURED_WARNING.set(Some(text.0));
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

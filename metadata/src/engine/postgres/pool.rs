@@ -34,7 +34,7 @@ use super::queues::QueuePlace;
 use crate::config::postgres_url;
 use crate::engine::DEADLINE;
 use crate::sql::buffer::PreparedWrites;
-use loans::{Backend, Loans, Orphan, Silence};
+use loans::{Backend, Loans, Orphan, SilenceSignal};
 
 /// Checks and prepares a new connection. After an error another one is opened.
 type Setup =
@@ -52,7 +52,7 @@ pub(super) struct Pool {
 
 #[derive(Default)]
 struct State {
-    idle: Vec<Open>,
+    idle: Vec<OpenConnection>,
     loans: Loans,
     orphans: Vec<Orphan>,
     /// For how many checks (one a second) connections have been requested without any of them
@@ -64,7 +64,7 @@ struct State {
     withheld: Vec<AbortOnDropHandle<Result<OwnedSemaphorePermit, AcquireError>>>,
 }
 
-struct Open {
+struct OpenConnection {
     connection: PgConnection,
     prepared_writes: PreparedWrites,
     backend: Backend,
@@ -74,9 +74,9 @@ struct Open {
 
 /// A borrowed connection. If it is dropped, its pending responses are awaited in the background
 /// before it is reused.
-pub(crate) struct Pooled {
+pub(crate) struct PooledConnection {
     /// `None` only while it is being returned.
-    borrowed: Option<(Open, Ticket)>,
+    borrowed: Option<(OpenConnection, LoanGuard)>,
     cleanup: Cleanup,
 }
 
@@ -89,10 +89,10 @@ enum Cleanup {
 }
 
 /// A connection's slot in the pool and its entry among the loans.
-struct Ticket {
+struct LoanGuard {
     pool: Arc<Pool>,
     loan: u64,
-    silent: Arc<Silence>,
+    silent: Arc<SilenceSignal>,
     /// The backend to terminate if the connection is silent. `None` once it was returned.
     orphan: Option<Orphan>,
     _slot: OwnedSemaphorePermit,
@@ -116,7 +116,7 @@ impl Pool {
     pub(super) async fn acquire(
         self: &Arc<Self>,
         trusted_idle: Duration,
-    ) -> Result<Pooled, sqlx::Error> {
+    ) -> Result<PooledConnection, sqlx::Error> {
         self.state.lock().unanswered_checks.get_or_insert(0);
         let mut pause = RETRY.first;
         loop {
@@ -144,7 +144,7 @@ impl Pool {
     async fn lend_new(
         self: &Arc<Self>,
         slot: OwnedSemaphorePermit,
-    ) -> Result<Option<Pooled>, sqlx::Error> {
+    ) -> Result<Option<PooledConnection>, sqlx::Error> {
         let pool = Arc::clone(self);
         let opening = tokio::spawn(async move {
             tokio::select! {
@@ -157,7 +157,7 @@ impl Pool {
 
     /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to
     /// each query's future.
-    fn connect(&self) -> BoxFuture<'_, Result<Option<Open>, sqlx::Error>> {
+    fn connect(&self) -> BoxFuture<'_, Result<Option<OpenConnection>, sqlx::Error>> {
         Box::pin(async move {
             let connecting = postgres_url::connect(&self.options);
             let mut connection = match timeout(CONNECT_TIMEOUT, connecting).await {
@@ -171,12 +171,12 @@ impl Pool {
             });
             let backend = prepared
                 .await
-                .unwrap_or_else(|late| Err(sqlx::Error::Io(late.into())));
+                .unwrap_or_else(|deadline_error| Err(sqlx::Error::Io(deadline_error.into())));
             let backend = backend.inspect_err(
                 |error| tracing::warn!(%error, "can't prepare a new connection to PostgreSQL"),
             );
             let now = Instant::now();
-            Ok(backend.ok().map(|backend| Open {
+            Ok(backend.ok().map(|backend| OpenConnection {
                 connection,
                 prepared_writes: PreparedWrites::default(),
                 backend,
@@ -186,9 +186,13 @@ impl Pool {
         })
     }
 
-    fn lend(self: &Arc<Self>, open: Open, slot: OwnedSemaphorePermit) -> Pooled {
+    fn lend(
+        self: &Arc<Self>,
+        open: OpenConnection,
+        slot: OwnedSemaphorePermit,
+    ) -> PooledConnection {
         let (loan, silent) = self.state.lock().loans.begin(open.backend);
-        let ticket = Ticket {
+        let ticket = LoanGuard {
             pool: Arc::clone(self),
             loan,
             silent,
@@ -196,7 +200,7 @@ impl Pool {
             _slot: slot,
             _place: None,
         };
-        Pooled {
+        PooledConnection {
             borrowed: Some((open, ticket)),
             cleanup: Cleanup::Ping,
         }
@@ -259,7 +263,7 @@ impl Pool {
             0 => MAX_IDLE,
             _ => MAX_IDLE_WHEN_SCARCE,
         };
-        let is_old = |open: &mut Open| open.used.elapsed() > max_idle;
+        let is_old = |open: &mut OpenConnection| open.used.elapsed() > max_idle;
         for open in state.idle.extract_if(.., is_old) {
             tokio::spawn(open.close());
         }
@@ -278,7 +282,7 @@ impl Pool {
             tokio::spawn(async move {
                 if let Ok(Ok(pooled)) = timeout(CONNECT_TIMEOUT, pool.acquire(Duration::ZERO)).await
                 {
-                    pooled.give_back();
+                    pooled.return_to_pool();
                 }
             });
         }
@@ -299,7 +303,7 @@ impl Pool {
         self.slots.close();
         self.closed.cancel();
         let idle = std::mem::take(&mut self.state.lock().idle);
-        join_all(idle.into_iter().map(Open::close)).await;
+        join_all(idle.into_iter().map(OpenConnection::close)).await;
     }
 }
 
@@ -310,7 +314,7 @@ impl State {
     }
 }
 
-impl Open {
+impl OpenConnection {
     const fn orphan(&self) -> Orphan {
         Orphan {
             backend: self.backend,
@@ -323,10 +327,10 @@ impl Open {
     }
 }
 
-impl Pooled {
+impl PooledConnection {
     /// Returns the signal that the connection is silent. Await it concurrently with each statement,
     /// which would otherwise never return.
-    pub(super) fn silent(&self) -> Arc<Silence> {
+    pub(super) fn silent(&self) -> Arc<SilenceSignal> {
         self.ticket().silent.clone()
     }
 
@@ -337,7 +341,7 @@ impl Pooled {
 
     /// Holds a client's queue slot until the connection is free again, which may be after the
     /// client has disconnected.
-    pub(super) fn holding(mut self, place: Option<QueuePlace>) -> Self {
+    pub(super) fn with_queue_place(mut self, place: Option<QueuePlace>) -> Self {
         if let Some((_, ticket)) = &mut self.borrowed {
             ticket._place = place;
         }
@@ -360,7 +364,7 @@ impl Pooled {
             .map(drop)
     }
 
-    /// From now on only [`Self::give_back`] lets the connection be reused.
+    /// From now on only [`Self::return_to_pool`] lets the connection be reused.
     pub(super) const fn close_on_drop(&mut self) {
         self.cleanup = Cleanup::Close;
     }
@@ -376,11 +380,11 @@ impl Pooled {
 
     /// Returns a connection that has received all its responses, and is in no transaction other
     /// than a snapshot.
-    pub(crate) fn give_back(mut self) {
+    pub(crate) fn return_to_pool(mut self) {
         if self.cleanup != Cleanup::RollBack
             && let Some((open, ticket)) = self.borrowed.take()
         {
-            ticket.give_back(open);
+            ticket.return_to_pool(open);
         }
     }
 
@@ -392,12 +396,12 @@ impl Pooled {
         }
     }
 
-    fn ticket(&self) -> &Ticket {
+    fn ticket(&self) -> &LoanGuard {
         &self.borrowed.as_ref().expect(BORROWED).1
     }
 }
 
-impl Deref for Pooled {
+impl Deref for PooledConnection {
     type Target = PgConnection;
 
     fn deref(&self) -> &PgConnection {
@@ -405,13 +409,13 @@ impl Deref for Pooled {
     }
 }
 
-impl DerefMut for Pooled {
+impl DerefMut for PooledConnection {
     fn deref_mut(&mut self) -> &mut PgConnection {
         &mut self.borrowed.as_mut().expect(BORROWED).0.connection
     }
 }
 
-impl Drop for Pooled {
+impl Drop for PooledConnection {
     fn drop(&mut self) {
         if let Some((open, ticket)) = self.borrowed.take()
             && self.cleanup != Cleanup::Close
@@ -422,10 +426,10 @@ impl Drop for Pooled {
     }
 }
 
-impl Ticket {
+impl LoanGuard {
     /// Drains or rolls back a dropped connection, and keeps its slot meanwhile. Closing the
     /// connection would not stop its statement, and backends would pile up.
-    async fn clean_up(self, mut open: Open, cleanup: Cleanup) {
+    async fn clean_up(self, mut open: OpenConnection, cleanup: Cleanup) {
         let cleaning = async {
             match cleanup {
                 Cleanup::RollBack => sqlx::raw_sql("ROLLBACK")
@@ -441,17 +445,17 @@ impl Ticket {
             () = self.pool.closed.cancelled() => false,
         };
         if is_clean {
-            self.give_back(open);
+            self.return_to_pool(open);
         }
     }
 
-    fn give_back(mut self, mut open: Open) {
+    fn return_to_pool(mut self, mut open: OpenConnection) {
         self.orphan = None;
         open.used = Instant::now();
         let mut state = self.pool.state.lock();
         state.unanswered_checks = None;
-        let is_spent = open.used - open.opened > MAX_AGE || open.prepared_writes.is_full();
-        if self.pool.closed.is_cancelled() || is_spent {
+        let is_expired = open.used - open.opened > MAX_AGE || open.prepared_writes.is_full();
+        if self.pool.closed.is_cancelled() || is_expired {
             tokio::spawn(open.close());
         } else {
             state.idle.push(open);
@@ -459,7 +463,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for LoanGuard {
     fn drop(&mut self) {
         let mut state = self.pool.state.lock();
         state.loans.end(self.loan);

@@ -33,7 +33,7 @@ struct Backlog {
     waiting: u32,
     in_sets: u32,
     /// How long the latest users held their slots.
-    holds: VecDeque<Duration>,
+    hold_times: VecDeque<Duration>,
     last_refusal: Option<Instant>,
     /// How long after the queue was last empty a backlog counts as a burst.
     burst: Duration,
@@ -120,12 +120,12 @@ impl Backlog {
     fn new(slots: u32) -> Self {
         // Begin with one zero sample per slot. The first real hold of each slot includes the
         // connection's handshake, and those alone must not look like an overload.
-        let holds = vec![Duration::ZERO; slots as usize].into();
+        let hold_times = vec![Duration::ZERO; slots as usize].into();
         Self {
             slots,
             waiting: 0,
             in_sets: 0,
-            holds,
+            hold_times,
             last_refusal: None,
             burst: Duration::ZERO,
             last_empty: Instant::now(),
@@ -140,10 +140,10 @@ impl Backlog {
     }
 
     fn record(&mut self, hold: Duration) {
-        if self.holds.len() == HOLDS_PER_SLOT * self.slots as usize {
-            self.holds.pop_front();
+        if self.hold_times.len() == HOLDS_PER_SLOT * self.slots as usize {
+            self.hold_times.pop_front();
         }
-        self.holds.push_back(hold);
+        self.hold_times.push_back(hold);
     }
 
     /// Whether a new request may join the queue. The tolerated wait is longer in a burst, and
@@ -171,7 +171,12 @@ impl Backlog {
     /// stall would look like an overload.
     fn would_wait(&self, limit: Duration) -> bool {
         let max_hold = limit * self.slots / self.waiting;
-        2 * self.holds.iter().filter(|hold| **hold > max_hold).count() > self.holds.len()
+        2 * self
+            .hold_times
+            .iter()
+            .filter(|hold| **hold > max_hold)
+            .count()
+            > self.hold_times.len()
     }
 }
 

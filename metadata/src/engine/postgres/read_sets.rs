@@ -23,12 +23,12 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::leader::AbortCause;
-use super::{Access, CLOSED, Leader, Pooled, Shared};
+use super::{Access, CLOSED, Leader, PooledConnection, Shared};
 use crate::engine::requester::Requester;
 use crate::engine::{BorrowedConnection, DEADLINE, EngineContext, QueryLimits, Reader};
 use crate::error::{MetadataError, Result};
 use crate::sql::set::shared::{self, ReadSharing, SharedRead};
-use crate::sql::{Checkable, Connection};
+use crate::sql::{Connection, RowsWithGeneration};
 
 /// With this many statements running, further lookups join sets.
 const MAX_SINGLE_LOOKUPS: usize = 8;
@@ -38,11 +38,11 @@ const MAX_MEMBERS: usize = 128;
 /// How many sets start during one round trip, which determines how long each accepts members.
 /// Together with [`MAX_SINGLE_LOOKUPS`], they use all connections that clients get in a pool of the
 /// default size.
-const SETS_PER_TRIP: u32 = 16;
+const SETS_PER_ROUND_TRIP: u32 = 16;
 
 /// Upper limit on the measured round trip. A longer statement has waited for something other than
 /// the network.
-const MAX_TRIP: Duration = Duration::from_millis(400);
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 
 #[derive(Default)]
 pub(super) struct ReadSets {
@@ -53,7 +53,7 @@ pub(super) struct ReadSets {
     /// Number of members in sets that have no connection yet.
     waiting: AtomicU32,
     /// How long the most recent lookup or set held its connection.
-    trip_us: AtomicU32,
+    round_trip_us: AtomicU32,
 }
 
 #[derive(Default)]
@@ -64,21 +64,21 @@ struct OpenSet {
 
 struct Member {
     read: SharedRead,
-    response: oneshot::Sender<Result<Checkable>>,
+    response: oneshot::Sender<Result<RowsWithGeneration>>,
 }
 
 /// Counts as a running statement until it is dropped.
-struct Running(Arc<Shared>);
+struct RunningStatement(Arc<Shared>);
 
 /// The connection of a lookup that runs outside a set.
 struct SingleLookup {
-    connection: Pooled,
-    running: Running,
+    connection: PooledConnection,
+    running: RunningStatement,
     since: Instant,
 }
 
 /// Takes the place of a connection for a lookup that joins sets.
-struct InSets(Arc<Shared>);
+struct SetLookup(Arc<Shared>);
 
 impl Shared {
     /// A reader for a client's query whose statements each find a few rows by a key.
@@ -94,15 +94,15 @@ impl Shared {
                     ..self.engine_context.clone()
                 },
                 bounds: QueryLimits::None,
-                lent: Box::new(InSets(Arc::clone(self))),
+                borrowed_connection: Box::new(SetLookup(Arc::clone(self))),
             });
         }
-        let running = Running::new(self);
+        let running = RunningStatement::new(self);
         let (leader, connection) = self.connection(requester).await?;
         Ok(Reader {
             engine_context: self.engine_context.clone(),
             bounds: QueryLimits::Leader(leader, connection.silent()),
-            lent: Box::new(SingleLookup {
+            borrowed_connection: Box::new(SingleLookup {
                 connection,
                 running,
                 since: Instant::now(),
@@ -116,7 +116,7 @@ impl Shared {
         let mut open = self.read_sets.open.lock();
         let set = Arc::clone(open.entry(sql).or_insert_with(|| {
             let set = Arc::new(OpenSet::default());
-            tokio::spawn(Running::new(self).run_set(sql, Arc::clone(&set)));
+            tokio::spawn(RunningStatement::new(self).run_set(sql, Arc::clone(&set)));
             set
         }));
         let mut members = set.members.lock();
@@ -147,17 +147,18 @@ impl ReadSets {
         members
     }
 
-    fn record_trip(&self, since: Instant) {
-        let trip_us = since.elapsed().min(MAX_TRIP).as_micros() as u32;
-        self.trip_us.store(trip_us, Ordering::Relaxed);
+    fn record_round_trip(&self, since: Instant) {
+        let round_trip_us = since.elapsed().min(MAX_ROUND_TRIP).as_micros() as u32;
+        self.round_trip_us.store(round_trip_us, Ordering::Relaxed);
     }
 
     fn pause(&self) -> Duration {
-        Duration::from_micros(self.trip_us.load(Ordering::Relaxed).into()) / SETS_PER_TRIP
+        Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed).into())
+            / SETS_PER_ROUND_TRIP
     }
 }
 
-impl Running {
+impl RunningStatement {
     fn new(shared: &Arc<Shared>) -> Self {
         shared.read_sets.running.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(shared))
@@ -185,9 +186,9 @@ impl Running {
     /// Runs the members' lookups as one statement, and returns a result for each.
     async fn send(
         &self,
-        loan: Result<(Arc<Leader>, Pooled)>,
+        loan: Result<(Arc<Leader>, PooledConnection)>,
         members: &[Member],
-    ) -> Result<Vec<Checkable>> {
+    ) -> Result<Vec<RowsWithGeneration>> {
         let (leader, mut connection) = loan?;
         // Check the leader again. Members have joined since it was chosen, and it may have stopped
         // being trusted as the leader before they did.
@@ -212,20 +213,20 @@ impl Running {
             results = bounds
                 .keep(pin!(shared::fetch_all(&mut tx, &reads)))
                 .await?;
-            self.0.read_sets.record_trip(since);
+            self.0.read_sets.record_round_trip(since);
         }
-        connection.give_back();
+        connection.return_to_pool();
         Ok(results)
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningStatement {
     fn drop(&mut self) {
         self.0.read_sets.running.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-fn respond(members: Vec<Member>, results: Result<Vec<Checkable>>) {
+fn respond(members: Vec<Member>, results: Result<Vec<RowsWithGeneration>>) {
     let results = match results {
         Ok(results) => results.into_iter().map(Ok).collect(),
         Err(error) => vec![Err(error); members.len()],
@@ -241,19 +242,19 @@ impl BorrowedConnection for SingleLookup {
     }
 
     fn finish(self: Box<Self>) {
-        self.running.0.read_sets.record_trip(self.since);
-        self.connection.give_back();
+        self.running.0.read_sets.record_round_trip(self.since);
+        self.connection.return_to_pool();
     }
 }
 
-impl BorrowedConnection for InSets {
+impl BorrowedConnection for SetLookup {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Shared(self)
     }
 }
 
-impl ReadSharing for InSets {
-    fn fetch(&self, read: SharedRead) -> BoxFuture<'_, Result<Checkable>> {
+impl ReadSharing for SetLookup {
+    fn fetch(&self, read: SharedRead) -> BoxFuture<'_, Result<RowsWithGeneration>> {
         let (response, result) = oneshot::channel();
         self.0.join_read_set(Member { read, response });
         let closed = |_| Err(MetadataError::Unavailable(CLOSED.to_owned()));

@@ -15,11 +15,11 @@ use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::leader::SHARE;
+use super::leader::SHARE_MARKER;
 use super::leader::hosts::RESPONSE_TIMEOUT;
 use super::leader::progress::Progress;
 use super::leader::watch::new_marker;
-use super::pool::{Pool, Pooled};
+use super::pool::{Pool, PooledConnection};
 use crate::engine::{EngineContext, QueryLimits, Reader};
 use crate::error::{MetadataError, Result};
 use crate::placement::drive_numbers::DriveNumbers;
@@ -58,7 +58,7 @@ impl Replica {
             max_connections,
             Box::new(move |connection| {
                 Box::pin(async move {
-                    let share = sqlx::query_scalar(SHARE).bind(marker);
+                    let share = sqlx::query_scalar(SHARE_MARKER).bind(marker);
                     let is_marked: bool = share.fetch_one(connection).await?;
                     is_marked.then_some(()).ok_or(sqlx::Error::PoolClosed)
                 })
@@ -109,14 +109,14 @@ impl Replica {
     }
 
     /// Borrows a connection without a ping. A query that fails here is retried on the leader.
-    async fn connection(&self) -> Result<Pooled> {
+    async fn connection(&self) -> Result<PooledConnection> {
         Ok(self.during(self.pool.acquire(Duration::MAX)).await??)
     }
 
     pub(super) async fn progress(&self) -> Result<Progress> {
         let mut connection = self.connection().await?;
         let progress = self.during(Progress::of(&mut connection)).await??;
-        connection.give_back();
+        connection.return_to_pool();
         Ok(progress)
     }
 
@@ -146,10 +146,10 @@ impl Replica {
         })
     }
 
-    fn lend(self: &Arc<Self>, connection: Pooled) -> Reader {
+    fn lend(self: &Arc<Self>, connection: PooledConnection) -> Reader {
         Reader {
             engine_context: self.engine_context.clone(),
-            lent: Box::new(connection),
+            borrowed_connection: Box::new(connection),
             bounds: QueryLimits::Replica(Arc::clone(self)),
         }
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::leader::hosts::RESPONSE_TIMEOUT;
 use super::leader::progress::{Progress, committing};
-use super::{PostgresEngine, Shared, late};
+use super::{PostgresEngine, Shared, deadline_error};
 use crate::engine::DEADLINE;
 use crate::engine::requester::Requester;
 use crate::error::{MetadataError, Result};
@@ -45,7 +45,7 @@ impl PostgresEngine {
         let mut pause = RETRY.first;
         while !pending.is_empty() {
             if Instant::now() >= deadline {
-                return Err(late());
+                return Err(deadline_error());
             }
             sleep(pause).await;
             pause = RETRY.after(pause);
@@ -78,9 +78,9 @@ impl Shared {
         let (leader, mut connection) = self.connection(requester).await?;
         let (silent, deadline) = (connection.silent(), Instant::now() + DEADLINE);
         let response = leader
-            .during_loan(&silent, deadline, query(&mut connection))
+            .run_unless_silent(&silent, deadline, query(&mut connection))
             .await??;
-        connection.give_back();
+        connection.return_to_pool();
         Ok(response)
     }
 }

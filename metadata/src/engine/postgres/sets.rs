@@ -36,7 +36,7 @@ const SLOTS: usize = 2;
 const MAX_SLOT_TIME: Duration = Duration::from_millis(50);
 
 /// Maximum number of times that a set is run while members drop out.
-const ROUNDS: usize = 3;
+const MAX_ROUNDS: usize = 3;
 
 /// Begins a set's transaction. The lock timeout expires before PostgreSQL checks for a deadlock,
 /// and before the set's other keys have waited long. Without the generic plan, the server would
@@ -62,7 +62,7 @@ struct OpenSet {
 
 /// A job and the result of its first attempt. `None` means that the job has had no effect and must
 /// run individually.
-type Returned = (Box<Job>, Option<Attempt>);
+type FirstAttempt = (Box<Job>, Option<Attempt>);
 
 /// A member of a set.
 pub(super) struct Entry {
@@ -70,7 +70,7 @@ pub(super) struct Entry {
     key: SetKey,
     deadline: Instant,
     dropout: Option<MemberFailure>,
-    owner: oneshot::Sender<Returned>,
+    owner: oneshot::Sender<FirstAttempt>,
 }
 
 impl Sets {
@@ -136,7 +136,7 @@ impl Shared {
         self: &Arc<Self>,
         job: Box<Job>,
         deadline: Instant,
-    ) -> Option<Returned> {
+    ) -> Option<FirstAttempt> {
         let Some(key) = job.set_key() else {
             return Some((job, None));
         };
@@ -154,7 +154,7 @@ impl Shared {
             tokio::spawn(Arc::clone(self).schedule(queue, Arc::clone(&set)));
         }
         let in_time = async { Ok(timeout_at(deadline, &mut returned).await) };
-        if let Ok(Ok(returned)) = requester.while_present(in_time).await {
+        if let Ok(Ok(returned)) = requester.while_connected(in_time).await {
             return returned.ok();
         }
         // A member can leave only while its set is open.
@@ -181,11 +181,11 @@ impl Shared {
     }
 
     /// Closes the set once it has a connection, and runs it until no member drops out, at most
-    /// [`ROUNDS`] times.
+    /// [`MAX_ROUNDS`] times.
     async fn run_set(&self, queue: &SetQueue, set: &Arc<OpenSet>) {
-        let (mut members, mut afterwards) = (Vec::new(), Vec::new());
+        let (mut members, mut deferred) = (Vec::new(), Vec::new());
         let (mut deadline, mut outcome) = (Instant::now() + DEADLINE, None);
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let connected = self.connect(&queue.requester, deadline).await;
             members.extend(queue.close(set));
             deadline = members.iter().fold(deadline, |at, it| at.min(it.deadline));
@@ -207,7 +207,7 @@ impl Shared {
                     // The quota check included other members, which may still fail. Retry this one
                     // alone, after the others have finished.
                     Some(MemberFailure::Failed(MetadataError::OverQuota(_))) => {
-                        afterwards.push(entry)
+                        deferred.push(entry)
                     }
                     Some(MemberFailure::Failed(error)) => entry.finish(Some(after_rollback(error))),
                     Some(MemberFailure::Unmergeable) | None => entry.finish(None),
@@ -220,7 +220,7 @@ impl Shared {
         for entry in members {
             entry.finish(outcome.clone());
         }
-        for entry in afterwards {
+        for entry in deferred {
             entry.finish(None);
         }
     }
@@ -230,7 +230,9 @@ impl Shared {
 /// member, so after an error each member runs individually.
 fn outcome_for_each(attempt: Attempt, members: usize) -> Option<Attempt> {
     match attempt {
-        Attempt::Failed(error) | Attempt::Again(error) | Attempt::Blocked(error) if members > 1 => {
+        Attempt::Failed(error) | Attempt::Conflicted(error) | Attempt::LockTimedOut(error)
+            if members > 1 =>
+        {
             tracing::debug!(%error, members, "a set of writes was rolled back: running each alone");
             None
         }

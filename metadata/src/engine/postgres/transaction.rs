@@ -13,7 +13,10 @@ use tokio::time::{Instant, sleep};
 
 use super::leader::AbortCause;
 use super::notices::with_warning;
-use super::{Access, Attempt, Leader, Pooled, Shared, Silence, late, sets, sql_state};
+use super::{
+    Access, Attempt, Leader, PooledConnection, Shared, SilenceSignal, deadline_error, sets,
+    sql_state,
+};
 use crate::buckets::quota::Reservations;
 use crate::engine::job::Job;
 use crate::engine::requester::Requester;
@@ -22,7 +25,7 @@ use crate::sql::{Connection, Tx};
 
 /// A COMMIT that took longer may have waited for a standby that was then removed from the settings.
 /// The server releases such commits without a warning.
-const PROMPT_COMMIT: Duration = Duration::from_secs(1);
+const RECHECK_COMMIT_AFTER: Duration = Duration::from_secs(1);
 
 /// Begins a command. The isolation level is always explicit, because a server, database or role may
 /// have another default. At REPEATABLE READ, a sweep that waited for a blob's lock would not see a
@@ -70,7 +73,7 @@ impl Shared {
     /// Runs `work` as one transaction, first with buffered writes if that saves a round trip.
     pub(super) async fn transact(
         &self,
-        (leader, mut connection): (Arc<Leader>, Pooled),
+        (leader, mut connection): (Arc<Leader>, PooledConnection),
         mut work: Work<'_>,
         deadline: Instant,
     ) -> Attempt {
@@ -88,10 +91,10 @@ impl Shared {
             }
         };
         let must_pause = matches!(work, Work::One(_))
-            && matches!(ended.attempt, Attempt::Blocked(_))
+            && matches!(ended.attempt, Attempt::LockTimedOut(_))
             && leader.queue(Access::Writes).has_waiters();
         if ended.reusable {
-            connection.give_back();
+            connection.return_to_pool();
             if must_pause {
                 sleep(BLOCKED_PAUSE).await;
             }
@@ -106,11 +109,11 @@ impl Shared {
     async fn run_once(
         &self,
         leader: &Leader,
-        connection: &mut Pooled,
+        connection: &mut PooledConnection,
         work: &mut Work<'_>,
         buffers: bool,
         deadline: Instant,
-    ) -> Option<Ended> {
+    ) -> Option<TransactionEnd> {
         let silent = connection.silent();
         let (connection, prepared) = connection.with_prepared_writes();
         let mut tx = self.engine_context.tx(Connection::Postgres(connection));
@@ -131,8 +134,8 @@ impl Shared {
                 Box::pin(sets::apply(members, &mut tx))
             }
         };
-        let error = match leader.during_loan(&silent, deadline, applying).await {
-            Err(abort_cause) => return Some(Ended::broken(after_abort(abort_cause))),
+        let error = match leader.run_unless_silent(&silent, deadline, applying).await {
+            Err(abort_cause) => return Some(TransactionEnd::broken(after_abort(abort_cause))),
             Ok(Ok(())) => match self.commit(leader, &silent, &mut tx, deadline).await {
                 Ok(ended) => return Some(ended),
                 Err(rejected) => rejected,
@@ -140,16 +143,16 @@ impl Shared {
             // The connection broke while it was idle, so nothing that was sent can have taken
             // effect.
             Ok(Err(error)) if tx.is_unanswered() => {
-                return Some(Ended::broken(Attempt::Moved(error)));
+                return Some(TransactionEnd::broken(Attempt::Disconnected(error)));
             }
             Ok(Err(error)) => error,
         };
-        let rolled_back = leader.during_loan(&silent, deadline, tx.control("ROLLBACK"));
+        let rolled_back = leader.run_unless_silent(&silent, deadline, tx.control("ROLLBACK"));
         let reusable = matches!(rolled_back.await, Ok(Ok(())));
         match (tx.has_unverified_counts(), reusable) {
             (true, true) => None,
-            (true, false) => Some(Ended::broken(Attempt::Moved(error))),
-            (false, _) => Some(Ended {
+            (true, false) => Some(TransactionEnd::broken(Attempt::Disconnected(error))),
+            (false, _) => Some(TransactionEnd {
                 attempt: after_rollback(error),
                 reusable,
             }),
@@ -160,13 +163,13 @@ impl Shared {
     async fn commit(
         &self,
         leader: &Leader,
-        silent: &Silence,
+        silent: &SilenceSignal,
         tx: &mut Tx<'_>,
         deadline: Instant,
-    ) -> Result<Ended, MetadataError> {
+    ) -> Result<TransactionEnd, MetadataError> {
         let began = Instant::now();
         let committing = with_warning(leader.commit(tx));
-        let committed = leader.during_loan(silent, deadline, committing).await;
+        let committed = leader.run_unless_silent(silent, deadline, committing).await;
         if matches!(committed, Ok((Ok(_), _))) {
             leader.commit_times().record(began, Instant::now());
         }
@@ -177,14 +180,14 @@ impl Shared {
                 self.leader_state.recheck(deadline).await;
                 (Attempt::Unknown, true)
             }
-            Ok((Ok(None), None)) if began.elapsed() < PROMPT_COMMIT => (Attempt::Done, true),
-            Ok((Ok(None), None)) => (self.late_commit(leader, deadline).await, true),
+            Ok((Ok(None), None)) if began.elapsed() < RECHECK_COMMIT_AFTER => (Attempt::Done, true),
+            Ok((Ok(None), None)) => (self.verify_slow_commit(leader, deadline).await, true),
             Ok((Ok(_), Some(warning))) => {
                 tracing::error!(
                     "PostgreSQL acknowledged a COMMIT that may not have reached any standby (was \
                      the backend cancelled?): {warning}"
                 );
-                self.leader_state.expose();
+                self.leader_state.record_visible_commit();
                 (Attempt::Unknown, false)
             }
             Ok((Err(error), _)) if tx.has_unverified_counts() => return Err(error.into()),
@@ -192,7 +195,7 @@ impl Shared {
                 // Only these codes prove that nothing was committed. 40003 means that the outcome
                 // is unknown.
                 Some(state) if state.starts_with("40") && state != "40003" => {
-                    (Attempt::Again(error.into()), true)
+                    (Attempt::Conflicted(error.into()), true)
                 }
                 Some(state) if state.starts_with("23") => (Attempt::Failed(error.into()), true),
                 _ => {
@@ -201,17 +204,17 @@ impl Shared {
                 }
             },
             Err(abort_cause) => {
-                if abort_cause == AbortCause::Late {
-                    self.leader_state.stall();
+                if abort_cause == AbortCause::DeadlinePassed {
+                    self.leader_state.record_stalled_commit();
                 }
                 (Attempt::Unknown, false)
             }
         };
-        Ok(Ended { attempt, reusable })
+        Ok(TransactionEnd { attempt, reusable })
     }
 
-    /// Decides the outcome of a slow COMMIT. See [`PROMPT_COMMIT`].
-    async fn late_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
+    /// Decides the outcome of a slow COMMIT. See [`RECHECK_COMMIT_AFTER`].
+    async fn verify_slow_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
         if self.leader_state.needs_standby() || leader.has_standby_rule() {
             self.leader_state.recheck(deadline).await;
             if self.leader_state.refusal(Access::Writes).is_err() {
@@ -223,12 +226,12 @@ impl Shared {
 }
 
 /// How a transaction ended, and whether its connection is still good.
-struct Ended {
+struct TransactionEnd {
     attempt: Attempt,
     reusable: bool,
 }
 
-impl Ended {
+impl TransactionEnd {
     const fn broken(attempt: Attempt) -> Self {
         Self {
             attempt,
@@ -240,8 +243,8 @@ impl Ended {
 /// Decides how to continue a command that was abandoned before its COMMIT.
 fn after_abort(abort_cause: AbortCause) -> Attempt {
     match abort_cause {
-        AbortCause::Late => Attempt::Failed(late()),
-        AbortCause::Replaced | AbortCause::Silent => Attempt::Moved(abort_cause.into()),
+        AbortCause::DeadlinePassed => Attempt::Failed(deadline_error()),
+        AbortCause::Replaced | AbortCause::Silent => Attempt::Disconnected(abort_cause.into()),
     }
 }
 
@@ -253,10 +256,10 @@ pub(super) fn after_rollback(error: MetadataError) -> Attempt {
         _ => false,
     };
     match error {
-        error if error.is_lock_timeout() => Attempt::Blocked(error),
-        error if again => Attempt::Again(error),
+        error if error.is_lock_timeout() => Attempt::LockTimedOut(error),
+        error if again => Attempt::Conflicted(error),
         // The connection broke, or the server is shutting down or has become a standby.
-        error @ MetadataError::Unavailable(_) => Attempt::Moved(error),
+        error @ MetadataError::Unavailable(_) => Attempt::Disconnected(error),
         error => Attempt::Failed(error),
     }
 }

@@ -88,13 +88,13 @@ mod tests {
 
     use super::*;
     use crate::engine::requester::Requester;
-    use crate::objects::protection::Strengthen;
+    use crate::objects::protection::QueueUnderprotected;
 
     #[test]
     fn callers_take_turns_and_only_the_one_with_a_full_queue_is_refused() {
         let (sender, mut queue) = FairQueue::new();
         let send = |requester: Requester| {
-            let command = Strengthen {
+            let command = QueueUnderprotected {
                 blobs: Vec::new(),
                 are_owners_stored: false,
             };

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// The size of the trial write: as much as a group of ordinary commands appends to the log.
-const ENOUGH_BYTES: usize = 1 << 20;
+const TRIAL_WRITE_BYTES: usize = 1 << 20;
 
 /// SQLite's primary result code for a full disk, or for a database at its maximum size.
 const SQLITE_FULL: i64 = 13;
@@ -23,7 +23,7 @@ const SQLITE_IOERR_SHMSIZE: i64 = 4874;
 const DISK_FULL: &str = "53100";
 
 /// Returns whether an error means that the database has no free space.
-pub(crate) fn is_lacking(error: &sqlx::Error) -> bool {
+pub(crate) fn is_disk_full(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     code.is_some_and(|code| {
         code == DISK_FULL
@@ -45,7 +45,7 @@ fn try_to_write(database: &Path) -> Option<String> {
     let mut trial = database.as_os_str().to_owned();
     trial.push(".room");
     let written = File::create(&trial).and_then(|mut file| {
-        file.write_all(&vec![0x5A; ENOUGH_BYTES])?;
+        file.write_all(&vec![0x5A; TRIAL_WRITE_BYTES])?;
         file.sync_all()
     });
     // A leftover file is truncated by the next trial.

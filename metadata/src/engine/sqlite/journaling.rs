@@ -42,7 +42,7 @@ impl Writer {
     pub(crate) async fn handle_journal_request(&mut self, request: JournalRequest) {
         match request {
             JournalRequest::Keep(config, reply) => {
-                let _unread = reply.send(self.keep_journal(config).await);
+                let _unread = reply.send(self.start_journal(config).await);
             }
             JournalRequest::Change(change, reply) => {
                 let _unread = reply.send(self.change_journal(change).await);
@@ -50,7 +50,7 @@ impl Writer {
         }
     }
 
-    async fn keep_journal(
+    async fn start_journal(
         &mut self,
         config: JournalConfig,
     ) -> Result<Arc<Mutex<SharedJournalState>>, String> {
@@ -92,7 +92,7 @@ impl Writer {
         self.journal = Some(Journal {
             capture,
             manager,
-            unsettled: None,
+            unapplied_record: None,
         });
         self.change_quorums().await;
         Ok(status)
@@ -148,7 +148,10 @@ impl Writer {
     /// to be in the database. The journal's drives must not change then. A new drive would miss
     /// that group: its record is already written, and the drive's copy of the database may lack it.
     fn manager(&mut self) -> Option<&mut JournalManager> {
-        let journal = self.journal.as_mut().filter(|it| it.unsettled.is_none());
+        let journal = self
+            .journal
+            .as_mut()
+            .filter(|it| it.unapplied_record.is_none());
         journal.map(|it| &mut it.manager)
     }
 }

@@ -56,7 +56,7 @@ impl Reserve {
 
     /// Releases the reserve. Returns whether any space was freed.
     pub(crate) async fn release(&self) -> bool {
-        self.on_disk(|reserve| {
+        self.run_blocking(|reserve| {
             if reserve.len().unwrap_or(0) == 0 {
                 return Ok(false);
             }
@@ -70,11 +70,11 @@ impl Reserve {
     /// writes must now be restricted to deletes. `is_low` says whether they already are, and
     /// `unused` is the free space within the database in bytes.
     pub(crate) async fn adjust(&self, is_low: bool, unused: u64) -> bool {
-        let was_kept = !self.is_released();
-        let Some(free) = self.on_disk(Self::allocate_or_release).await else {
+        let was_allocated = !self.is_released();
+        let Some(free) = self.run_blocking(Self::allocate_or_release).await else {
             return is_low;
         };
-        let enough = if is_low || was_kept {
+        let enough = if is_low || was_allocated {
             2 * self.bytes
         } else {
             self.bytes
@@ -88,7 +88,7 @@ impl Reserve {
     }
 
     /// Runs `work` on the blocking pool. Returns `None` if it fails.
-    async fn on_disk<T: Send + 'static>(&self, work: fn(&Self) -> io::Result<T>) -> Option<T> {
+    async fn run_blocking<T: Send + 'static>(&self, work: fn(&Self) -> io::Result<T>) -> Option<T> {
         let reserve = self.clone();
         let done = tokio::task::spawn_blocking(move || work(&reserve)).await;
         done.ok()?.ok()
@@ -102,10 +102,10 @@ impl Reserve {
             return Ok(u64::MAX);
         }
         let free = self.free()?;
-        let is_kept = self.len() == Some(self.bytes);
-        if is_kept && free < self.bytes / 4 {
+        let is_allocated = self.len() == Some(self.bytes);
+        if is_allocated && free < self.bytes / 4 {
             File::create(&self.path)?;
-        } else if !is_kept && free >= 2 * self.bytes {
+        } else if !is_allocated && free >= 2 * self.bytes {
             self.allocate()?;
         }
         self.free()

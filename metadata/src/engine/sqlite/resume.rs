@@ -46,7 +46,7 @@ impl Writer {
     /// Stops writing, and records `reason` for health checks.
     pub(crate) fn stop(&mut self, stop: Stop, reason: String) {
         self.stopped = Some(stop);
-        self.files.set_trouble(Some(reason));
+        self.files.set_write_refusal(Some(reason));
     }
 
     /// Resumes after a stop, if that is possible.
@@ -59,13 +59,13 @@ impl Writer {
             Ok(()) => {
                 self.stopped = None;
                 self.files
-                    .set_trouble(self.free_space.low_space_message.clone());
+                    .set_write_refusal(self.free_space.low_space_message.clone());
                 match &self.free_space.low_space_message {
                     None => tracing::info!("the metadata accepts writes again"),
                     Some(full) => tracing::warn!("{full}: the metadata accepts only deletes"),
                 }
             }
-            Err(error) => self.files.set_trouble(Some(error.to_string())),
+            Err(error) => self.files.set_write_refusal(Some(error.to_string())),
         }
         resumed
     }
@@ -82,7 +82,7 @@ impl Writer {
             self.reopen_exclusively().await?;
         }
         if let Some(full) = free_space::lack(self.files.path()).await {
-            return Err(MetadataError::NoRoom(full));
+            return Err(MetadataError::NoSpace(full));
         }
         let mut fresh = self.files.connect_writer().map_err(unavailable)?;
         // The old connection was kept until now so that the file always had one. Closing the last
@@ -92,7 +92,7 @@ impl Writer {
             self.checkpoint_log(&mut fresh).await?;
         }
         if let Some(journal) = &mut self.journal {
-            let settled = journal.settle(&self.files, &fresh).await;
+            let settled = journal.replay_and_capture(&self.files, &fresh).await;
             settled.map_err(|error| {
                 unavailable(format!(
                     "can't read the journal's last commit group: {error}"
@@ -147,13 +147,17 @@ impl Writer {
 
 impl Journal {
     /// Brings a reopened database up to the journal's position, and resumes capturing its changes.
-    async fn settle(&mut self, files: &Files, connection: &Embedded) -> Result<(), String> {
-        if let Some(record) = &self.unsettled {
+    async fn replay_and_capture(
+        &mut self,
+        files: &Files,
+        connection: &Embedded,
+    ) -> Result<(), String> {
+        if let Some(record) = &self.unapplied_record {
             let found = Position::of_writer(connection);
             let found = found.map_err(|error| error.to_string())?;
             if found.mark == record.before {
                 let mut recovery = files.connect().await.map_err(|error| error.to_string())?;
-                let redone = commit_again(&mut recovery, self.capture.schema(), record).await;
+                let redone = redo_group(&mut recovery, self.capture.schema(), record).await;
                 let _closed = recovery.close().await;
                 redone?;
                 tracing::warn!(
@@ -170,12 +174,12 @@ impl Journal {
         }
         self.capture = Capture::install(connection, self.capture.schema().clone())
             .map_err(|error| error.to_string())?;
-        self.unsettled = None;
+        self.unapplied_record = None;
         Ok(())
     }
 }
 
-async fn commit_again(
+async fn redo_group(
     connection: &mut SqliteConnection,
     schema: &Schema,
     record: &Record,

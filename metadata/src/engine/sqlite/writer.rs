@@ -1,7 +1,7 @@
 //! SQLite's single writer, which commits many commands with one fsync. It runs on its own thread,
 //! because statements block.
 //!
-//! The writer takes the waiting commands (at most [`GROUP_LEN`]), runs each in its own savepoint,
+//! The writer takes the waiting commands (at most [`MAX_GROUP_LEN`]), runs each in its own savepoint,
 //! and commits them as one group. A failed command is rolled back to its savepoint and does not
 //! affect the others. All callers get their result after COMMIT, including failures, because a
 //! failure may depend on another command of the group.
@@ -43,11 +43,11 @@ use crate::sql::{Connection, Tx, values};
 
 /// Maximum number of commands in a group. At this size, the fsync is less than a tenth of the
 /// group's work.
-const GROUP_LEN: usize = 128;
+const MAX_GROUP_LEN: usize = 128;
 
 /// How long a group accepts further commands before it is committed. This keeps a heavy command
 /// from delaying a full group of light ones.
-const GROUP_TIME: Duration = Duration::from_millis(100);
+const MAX_GROUP_TIME: Duration = Duration::from_millis(100);
 
 /// Number of attempts to resolve a group's unknown outcome before its callers get `OutcomeUnknown`.
 const RESOLVE_TRIES: u32 = 5;
@@ -84,7 +84,7 @@ pub(crate) struct Journal {
     pub(super) capture: Capture,
     pub(super) manager: JournalManager,
     /// A group that is on the drives and not yet known to be in the database.
-    pub(super) unsettled: Option<Record>,
+    pub(super) unapplied_record: Option<Record>,
 }
 
 /// The outcome of a group.
@@ -105,7 +105,7 @@ enum GroupOutcome {
         broken: Option<sqlx::Error>,
     },
     /// The group is in the journal, but the database has no free space for it yet.
-    Behind,
+    JournaledOnly,
     /// COMMIT failed with an unknown outcome.
     Unknown(sqlx::Error),
 }
@@ -137,9 +137,9 @@ impl Writer {
         mut jobs: FairQueue,
         mut journal_requests: mpsc::Receiver<JournalRequest>,
     ) {
-        let mut group = Vec::with_capacity(GROUP_LEN);
+        let mut group = Vec::with_capacity(MAX_GROUP_LEN);
         self.files
-            .set_trouble(self.free_space.low_space_message.clone());
+            .set_write_refusal(self.free_space.low_space_message.clone());
         let mut maintenance = tokio::time::interval(MAINTENANCE_INTERVAL);
         maintenance.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut commit_delay = CommitDelay::default();
@@ -202,7 +202,7 @@ impl Writer {
         }
         self.free_space.low_space_message = is_low.then(|| free_space::full(self.files.path()));
         self.files
-            .set_trouble(self.free_space.low_space_message.clone());
+            .set_write_refusal(self.free_space.low_space_message.clone());
         match &self.free_space.low_space_message {
             None => tracing::info!("the metadata has free space again: accepting all writes"),
             Some(full) => tracing::warn!("{full}: the metadata accepts only deletes"),
@@ -225,7 +225,7 @@ impl Writer {
         self.connection = Some(connection);
         checkpoint.map_err(|error| {
             tracing::warn!(%error, "can't checkpoint the metadata on its full disk");
-            MetadataError::NoRoom(free_space::full(self.files.path()))
+            MetadataError::NoSpace(free_space::full(self.files.path()))
         })
     }
 
@@ -271,18 +271,18 @@ impl Writer {
             GroupOutcome::Committed => {
                 self.position = steps.next;
                 if let Some(journal) = &mut self.journal {
-                    journal.unsettled = None;
+                    journal.unapplied_record = None;
                 }
                 group.iter_mut().for_each(|job| job.committed());
             }
             GroupOutcome::Unchanged => group.iter_mut().for_each(|job| job.committed()),
-            GroupOutcome::RolledBack(error) if !matches!(error, MetadataError::NoRoom(_)) => {
+            GroupOutcome::RolledBack(error) if !matches!(error, MetadataError::NoSpace(_)) => {
                 fail(group, &error);
             }
             GroupOutcome::RolledBack(error) | GroupOutcome::Broken(error) => {
                 let was_low = self.free_space.low_space_message.is_some();
                 let error = self.stop_after(error).await;
-                if matches!(error, MetadataError::NoRoom(_))
+                if matches!(error, MetadataError::NoSpace(_))
                     && !was_low
                     && self.make_ready().await.is_ok()
                     && self.free_space.low_space_message.is_some()
@@ -293,8 +293,8 @@ impl Writer {
                 }
                 fail(group, &error);
             }
-            GroupOutcome::Behind => {
-                let full = MetadataError::NoRoom("the database is full".to_owned());
+            GroupOutcome::JournaledOnly => {
+                let full = MetadataError::NoSpace("the database is full".to_owned());
                 self.stop_after(full).await;
                 // Now that the reserve is released, there may be space to replay the group.
                 if self.make_ready().await.is_ok() && self.position == steps.next {
@@ -325,7 +325,7 @@ impl Writer {
     /// Stops writing on a connection whose transaction broke. Returns the error for the callers.
     async fn stop_after(&mut self, error: MetadataError) -> MetadataError {
         let error = match (error, free_space::lack(self.files.path()).await) {
-            (MetadataError::NoRoom(_), Some(full)) => MetadataError::NoRoom(full),
+            (MetadataError::NoSpace(_), Some(full)) => MetadataError::NoSpace(full),
             (error, _) => error,
         };
         tracing::error!(%error, "the metadata is read-only until this error clears");
@@ -365,7 +365,7 @@ impl Journal {
     /// Makes the transaction's changes durable on the journal's drives.
     async fn write(&mut self, steps: &GroupPositions) -> Result<(), JournalFailure> {
         let captured = self.capture.take();
-        let captured = captured.map_err(|error| JournalFailure::Before(error.into()))?;
+        let captured = captured.map_err(|error| JournalFailure::NotWritten(error.into()))?;
         let record = Record {
             position: steps.next,
             term: self.manager.term(),
@@ -374,8 +374,8 @@ impl Journal {
             changes: captured.changes,
         };
         let appended = self.manager.append(&record).await;
-        appended.map_err(JournalFailure::Partly)?;
-        self.unsettled = Some(record);
+        appended.map_err(JournalFailure::PartlyWritten)?;
+        self.unapplied_record = Some(record);
         Ok(())
     }
 }
@@ -383,9 +383,9 @@ impl Journal {
 /// Why a group was not journaled.
 enum JournalFailure {
     /// Nothing was written.
-    Before(MetadataError),
+    NotWritten(MetadataError),
     /// Some drive may have the group.
-    Partly(String),
+    PartlyWritten(String),
 }
 
 /// The positions before and after a group.
@@ -436,14 +436,14 @@ async fn apply_group(
             settings.suspend();
         }
         if let Some(full) = low_space_message.filter(|_| job.stores()) {
-            job.refuse(MetadataError::NoRoom(full.to_owned()));
+            job.refuse(MetadataError::NoSpace(full.to_owned()));
         } else if let Err(error) = apply_one(tx, job, capture).await {
             return roll_back(tx, error).await;
         }
         next += 1;
         if next == group.len()
-            && next < GROUP_LEN
-            && began.elapsed() < GROUP_TIME
+            && next < MAX_GROUP_LEN
+            && began.elapsed() < MAX_GROUP_TIME
             && let Some(job) = jobs.try_next()
         {
             group.push(job);
@@ -482,11 +482,11 @@ async fn apply_group(
             // From here on the group counts as committed, whatever COMMIT returns.
             Ok(()) => match tx.control("COMMIT").await {
                 Ok(()) => GroupOutcome::Committed,
-                Err(error) if free_space::is_lacking(&error) => GroupOutcome::Behind,
+                Err(error) if free_space::is_disk_full(&error) => GroupOutcome::JournaledOnly,
                 Err(error) => GroupOutcome::Unknown(error),
             },
-            Err(JournalFailure::Before(error)) => roll_back(tx, error).await,
-            Err(JournalFailure::Partly(reason)) => GroupOutcome::Unjournaled {
+            Err(JournalFailure::NotWritten(error)) => roll_back(tx, error).await,
+            Err(JournalFailure::PartlyWritten(reason)) => GroupOutcome::Unjournaled {
                 reason,
                 broken: tx.control("ROLLBACK").await.err(),
             },
@@ -513,7 +513,7 @@ async fn apply_one(tx: &mut Tx<'_>, job: &mut Job, capture: Option<&Capture>) ->
         }
         let rolled_back = tx.control("ROLLBACK TO command").await;
         // A full disk fails the whole group.
-        if matches!(error, MetadataError::NoRoom(_)) {
+        if matches!(error, MetadataError::NoSpace(_)) {
             return Err(error);
         }
         // This fails if the database has rolled back the whole transaction itself, as after an I/O
@@ -542,7 +542,7 @@ async fn commit(tx: &mut Tx<'_>, steps: &GroupPositions) -> GroupOutcome {
         }
         // Without space for its last page, the group cannot have committed. Verify that against the
         // file anyway.
-        Err(error) if free_space::is_lacking(&error) => {
+        Err(error) if free_space::is_disk_full(&error) => {
             let _already_ended = tx.control("ROLLBACK").await;
             let found = match tx.sqlite() {
                 Some(connection) => Position::of_writer(connection).ok(),

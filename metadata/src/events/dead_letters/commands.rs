@@ -11,7 +11,7 @@ use holdfast_metadata_macros::command;
 
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
-use crate::events::{DeadLetter, DeadLetterRetry, Letters, MAX_DEAD_LETTERS, RetryOutcome};
+use crate::events::{DeadLetter, DeadLetterRetry, LetterSelection, MAX_DEAD_LETTERS, RetryOutcome};
 use crate::model::ChangeCursor;
 use crate::sql::{Tx, values};
 
@@ -60,7 +60,7 @@ pub(crate) enum DeadLetterAction {
 /// Applies an action to specific letters, or to one page of all a webhook's letters.
 pub(crate) struct ApplyDeadLetterAction {
     pub(crate) webhook: String,
-    pub(crate) letters: Letters,
+    pub(crate) letters: LetterSelection,
     pub(crate) action: DeadLetterAction,
 }
 
@@ -77,7 +77,7 @@ impl Apply for ApplyDeadLetterAction {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<ActionResult> {
         match &self.letters {
-            Letters::These(cursors) => {
+            LetterSelection::AtPositions(cursors) => {
                 for last in cursors {
                     let before = ChangeCursor {
                         number: last.number.saturating_sub(1),
@@ -92,7 +92,7 @@ impl Apply for ApplyDeadLetterAction {
                     next: None,
                 })
             }
-            Letters::After(after) => self.page(tx, *after).await,
+            LetterSelection::After(after) => self.page(tx, *after).await,
         }
     }
 }
@@ -169,7 +169,7 @@ impl ApplyDeadLetterAction {
 /// Records the result of a letter's retry. Does nothing if the letter was discarded or
 /// scheduled again in the meantime.
 #[command]
-pub async fn settle_dead_letter(
+pub async fn record_dead_letter_retry(
     tx: &mut Tx<'_>,
     webhook: &str,
     retry: DeadLetterRetry,

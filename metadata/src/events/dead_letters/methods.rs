@@ -3,20 +3,20 @@
 use holdfast_macros::boxed;
 
 use crate::error::Result;
-use crate::events::Letters;
+use crate::events::LetterSelection;
 use crate::events::dead_letters::commands::{ApplyDeadLetterAction, DeadLetterAction};
 use crate::handle::Metadata;
 
 /// Dead letters.
 impl Metadata {
-    /// Schedules letters to be posted again, and returns their number. `Letters::These` is applied
-    /// in one transaction. `Letters::After` is applied page by page, so a failure may leave only
+    /// Schedules letters to be posted again, and returns their number. `LetterSelection::These` is applied
+    /// in one transaction. `LetterSelection::After` is applied page by page, so a failure may leave only
     /// some of them scheduled.
     ///
     /// # Errors
     /// `NotFound` if one of `These` does not exist.
     #[boxed]
-    pub async fn retry_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
+    pub async fn retry_dead_letters(&self, webhook: &str, letters: LetterSelection) -> Result<u64> {
         self.apply_to_letters(webhook, letters, DeadLetterAction::Retry)
             .await
     }
@@ -26,7 +26,11 @@ impl Metadata {
     /// # Errors
     /// `NotFound` if one of `These` does not exist.
     #[boxed]
-    pub async fn discard_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
+    pub async fn discard_dead_letters(
+        &self,
+        webhook: &str,
+        letters: LetterSelection,
+    ) -> Result<u64> {
         self.apply_to_letters(webhook, letters, DeadLetterAction::Discard)
             .await
     }
@@ -34,7 +38,7 @@ impl Metadata {
     async fn apply_to_letters(
         &self,
         webhook: &str,
-        letters: Letters,
+        letters: LetterSelection,
         action: DeadLetterAction,
     ) -> Result<u64> {
         let mut done = 0;
@@ -45,9 +49,9 @@ impl Metadata {
                 letters,
                 action,
             };
-            let ordered = self.run(page).await?;
-            done += ordered.count;
-            next = ordered.next.map(Letters::After);
+            let result = self.run(page).await?;
+            done += result.count;
+            next = result.next.map(LetterSelection::After);
         }
         Ok(done)
     }

@@ -12,7 +12,7 @@ use crate::model::Bucket;
 use crate::sql::{Tx, values};
 
 /// The start of the key of a backup that was not given a name.
-pub(crate) const TIMED_NAME: &str = "holdfast-metadata-";
+pub(crate) const DEFAULT_KEY_PREFIX: &str = "holdfast-metadata-";
 
 /// The prefix of the column `backups.place`, which says where a backup was written, for the backups
 /// in a bucket.
@@ -29,7 +29,7 @@ pub(crate) async fn has_backups(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<bool
 }
 
 /// Records the key of a complete backup in its bucket's settings, before its row is deleted.
-pub(crate) async fn keep_protected(tx: &mut Tx<'_>, backup: &Uuid) -> Result<()> {
+pub(crate) async fn remember_backup_key(tx: &mut Tx<'_>, backup: &Uuid) -> Result<()> {
     let sql = "SELECT place FROM backups WHERE backup_id = $1 AND bytes > 0";
     let Some(row) = tx.fetch_one(sql, values![backup]).await? else {
         return Ok(());
@@ -41,8 +41,8 @@ pub(crate) async fn keep_protected(tx: &mut Tx<'_>, backup: &Uuid) -> Result<()>
     else {
         return Ok(());
     };
-    let key = if key.starts_with(TIMED_NAME) {
-        TIMED_NAME
+    let key = if key.starts_with(DEFAULT_KEY_PREFIX) {
+        DEFAULT_KEY_PREFIX
     } else {
         key
     };

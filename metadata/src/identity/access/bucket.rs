@@ -42,7 +42,7 @@ const DELETED_WITHOUT_EFFECT: &str = "\"deleted\"";
 
 /// A setting's two values: the one that S3's Get request returns (`None` if it was deleted), and
 /// the one that is enforced.
-pub(crate) struct Effective<T> {
+pub(crate) struct EffectiveSetting<T> {
     pub(crate) reported: Option<T>,
     pub(crate) in_force: T,
 }
@@ -75,7 +75,7 @@ impl Settings {
             .map_or_else(|| Ok(BTreeMap::new()), |text| parse("tags", text))
     }
 
-    pub(crate) fn ownership(&self) -> Result<Effective<ObjectOwnership>> {
+    pub(crate) fn ownership(&self) -> Result<EffectiveSetting<ObjectOwnership>> {
         self.effective(
             OWNERSHIP,
             ObjectOwnership::BucketOwnerEnforced,
@@ -83,7 +83,7 @@ impl Settings {
         )
     }
 
-    pub(crate) fn block(&self) -> Result<Effective<PublicAccessBlock>> {
+    pub(crate) fn block(&self) -> Result<EffectiveSetting<PublicAccessBlock>> {
         self.effective(BLOCK, PublicAccessBlock::ALL, PublicAccessBlock::NONE)
     }
 
@@ -93,7 +93,7 @@ impl Settings {
         name: &str,
         default: T,
         deleted: T,
-    ) -> Result<Effective<T>> {
+    ) -> Result<EffectiveSetting<T>> {
         let (reported, in_force) = match self.0.get(name).map(String::as_str) {
             None => (Some(default), default),
             Some(DELETED_WITHOUT_EFFECT) => (None, default),
@@ -102,7 +102,7 @@ impl Settings {
                 (stored, stored.unwrap_or(deleted))
             }
         };
-        Ok(Effective { reported, in_force })
+        Ok(EffectiveSetting { reported, in_force })
     }
 
     /// Whether an ACL may be set on the bucket or on one of its objects.
@@ -185,7 +185,7 @@ async fn account(tx: &mut Tx<'_>, id: AccountId) -> Result<Account> {
 
 /// Checks the access settings of a new bucket and returns their rows. Its owner can't be deleted
 /// until the transaction ends.
-pub(crate) async fn of_new_bucket(
+pub(crate) async fn initial_settings(
     tx: &mut Tx<'_>,
     access: &NewBucketAccess,
 ) -> Result<BTreeMap<String, String>> {

@@ -14,7 +14,7 @@ use crate::identity::SetObjectAcl;
 use crate::model::VersionSelector;
 use crate::objects::heads;
 use crate::objects::lookup::versions;
-use crate::objects::versions::write::{Writing, read_head};
+use crate::objects::versions::write::{WriteTarget, read_head};
 use crate::objects::versions::{Edit, KeyChange, Kind};
 use crate::sql::{Reads, Statement, Tx, values};
 
@@ -59,7 +59,7 @@ impl Apply for SetObjectAcl {
         }
         let (bucket, key) = (&bucket, &self.key);
         let kind = Kind::Update(&version, Edit::Acl(&self.access));
-        KeyChange::apply(tx, Writing { bucket, key, head }, kind).await
+        KeyChange::apply(tx, WriteTarget { bucket, key, head }, kind).await
     }
 }
 

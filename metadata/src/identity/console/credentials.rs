@@ -58,7 +58,7 @@ macro_rules! selected {
 }
 
 /// Ends a key's sign-ins, links and folder deletions.
-pub(crate) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
+pub(crate) async fn revoke_for_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     // `owner` is the access key. In rows of older releases, a space and a fingerprint follow it.
     // The range covers both forms, because `!` is the character after the space.
     let sql = "DELETE FROM console_records WHERE kind = $1 AND owner >= $2 AND owner < $3";

@@ -49,7 +49,7 @@ pub(crate) async fn write_retired(tx: &mut Tx<'_>, retired: &[String]) -> Result
     settings::commands::put_setting(tx, RETIRED.to_owned(), json(&retired)?).await
 }
 
-/// Whether [`harden`] has anything to do.
+/// Whether [`convert_to_slow`] has anything to do.
 pub(crate) async fn has_fast(tx: &mut Tx<'_>) -> Result<bool> {
     let sql = "SELECT 1 FROM access_keys WHERE root_fingerprint NOT LIKE 'argon2id:%' \
                UNION ALL SELECT 1 FROM console_records WHERE owner LIKE '% ________________' LIMIT 1";
@@ -59,7 +59,7 @@ pub(crate) async fn has_fast(tx: &mut Tx<'_>) -> Result<bool> {
 
 /// Converts the fast fingerprints to slow ones, and removes the fingerprints from the `owner` of
 /// the console's links and jobs.
-pub(crate) async fn harden(tx: &mut Tx<'_>) -> Result<()> {
+pub(crate) async fn convert_to_slow(tx: &mut Tx<'_>) -> Result<()> {
     overwrite_deleted(tx, "PRAGMA secure_delete = ON").await?;
     let mut retired = lock_retired(tx).await?;
     for at in 0..retired.len() {

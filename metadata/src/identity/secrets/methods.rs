@@ -12,7 +12,7 @@ use holdfast_sealing::Keyring;
 use crate::cluster::master_keys::wrapping_key::{self, confirm_shared};
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
-use crate::identity::keys::fingerprints::{self, harden};
+use crate::identity::keys::fingerprints::{self, convert_to_slow};
 use crate::identity::secrets::resealing::{self, reseal};
 use crate::identity::{SecretsReport, keys};
 use crate::links::registry;
@@ -92,7 +92,7 @@ impl Metadata {
             return Ok(false);
         }
         if run_query!(self.reader, fingerprints::has_fast())? {
-            run_command!(self, harden())?;
+            run_command!(self, convert_to_slow())?;
         }
         if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
             return Ok(true);
@@ -101,7 +101,7 @@ impl Metadata {
         // *image*) replaces its older files. Wait for an image that this process took, because an
         // earlier process may have stopped before it removed those files.
         let secrets = &self.inner.secrets;
-        let since_ms = *secrets.image_wanted_ms.get_or_init(|| self.now_ms());
+        let since_ms = *secrets.image_requested_ms.get_or_init(|| self.now_ms());
         if (self.journal_status()).is_some_and(|it| it.image_ms <= Some(since_ms)) {
             self.request_journal_image();
             return Ok(false);

@@ -14,7 +14,7 @@ use crate::identity::writes;
 use crate::sql::{Tx, values};
 
 /// Maximum number of secrets that one transaction encrypts.
-const STEP: usize = 200;
+const BATCH_SIZE: usize = 200;
 
 /// A key whose secret can be encrypted with the master key now.
 pub(crate) struct Pending {
@@ -42,7 +42,7 @@ pub(crate) async fn pending(
             needs_fingerprint,
         })
     });
-    Ok(readable.take(STEP).collect())
+    Ok(readable.take(BATCH_SIZE).collect())
 }
 
 /// Encrypts the [`pending`] secrets, and returns how many.
@@ -52,7 +52,7 @@ pub(crate) async fn reseal(
     to: Arc<MasterKey>,
 ) -> Result<u64> {
     writes::replace_version(tx, None).await?;
-    master_keys::commands::hold_key(tx, to.id().as_str()).await?;
+    master_keys::commands::lock_unretired_key(tx, to.id().as_str()).await?;
     let (first, mut done) = (AccountId::FIRST.to_string(), 0);
     for key in pending(tx, &secrets, &to).await? {
         let (id, secret) = (&key.access_key, &key.secret);

@@ -11,11 +11,11 @@ use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId, Origin};
 use crate::objects::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
-use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
-use crate::objects::outcomes::{self, Owner, Publishing};
+use crate::objects::lock_key::{BucketRead, LockKey, LockScope, LockedState};
+use crate::objects::outcomes::{self, Owner, PublishPlan};
 use crate::objects::publish::published;
 use crate::objects::versions::drop_bytes::Disposal;
-use crate::objects::versions::write::{self, Existing, NewVersion, Writing};
+use crate::objects::versions::write::{self, ExistingVersion, NewVersion, WriteTarget};
 use crate::objects::versions::{KeyChange, Kind, Position};
 use crate::objects::{heads, locks, object_lock};
 use crate::regions::copying::table::Policies;
@@ -37,7 +37,7 @@ pub(crate) enum Slot {
     /// Becomes the current version at this sequence, without a row in the change log.
     Current {
         sequence: u64,
-        replaced: Option<Existing>,
+        replaced: Option<ExistingVersion>,
     },
     /// Is inserted as an older version, without a row in the change log. It counts as noncurrent
     /// since `since_ms`, the date of the next newer version.
@@ -115,9 +115,9 @@ impl Apply for InsertForeign {
             .map(|it| locks::exclusive_upload(&it.upload))
             .or(outcomes::lock_of(blob));
         let bucket = BucketRead::add(tx.pin, &mut reads, name, lock);
-        let open = LockKey::new(name, key, Keys::All).add_to(tx, &mut reads);
-        let opened = LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, open)?;
-        let (bucket, mut writing) = (&opened.bucket, opened.writing(key)?);
+        let open = LockKey::new(name, key, LockScope::All).add_to(tx, &mut reads);
+        let locked = LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, open)?;
+        let (bucket, mut target) = (&locked.bucket, locked.target(key)?);
         copying::table::check_admitted(bucket, blob)?;
         let (uid, is_marker) = (inherited_uid(), event == ChangeEvent::Marker);
         let mut content = self.write.content(tx, bucket).await?;
@@ -130,16 +130,16 @@ impl Apply for InsertForeign {
                     tags: content.attributes.tags.clone(),
                     lock: import_position.lock,
                 };
-                imports::seen::refresh(tx, &writing, &foreign.version_id, &seen).await?;
+                imports::seen::refresh(tx, &target, &foreign.version_id, &seen).await?;
                 content.lock =
-                    imports::place::defer_compliance(tx, &writing, &uid, import_position.lock)
+                    imports::place::defer_compliance(tx, &target, &uid, import_position.lock)
                         .await?;
                 imports::place::find_slot(
                     tx,
-                    writing,
+                    target,
                     &foreign.version_id,
                     import_position,
-                    opened.existing.as_ref(),
+                    locked.existing.as_ref(),
                 )
                 .await?
             }
@@ -150,9 +150,9 @@ impl Apply for InsertForeign {
                 content.attributes.provenance =
                     (*origin != own).then(|| Provenance::Replica(origin.as_str().into()));
                 if !is_marker {
-                    content.lock = object_lock::of_new(bucket, writing.head, &content.lock)?;
+                    content.lock = object_lock::of_new(bucket, target.head, &content.lock)?;
                 }
-                links::place::find_slot(tx, writing, foreign, origin, &own).await?
+                links::place::find_slot(tx, target, foreign, origin, &own).await?
             }
         };
         if let (Arrival::Import(import_position), Slot::Current { .. }) = (&foreign.arrival, &slot)
@@ -160,7 +160,7 @@ impl Apply for InsertForeign {
             links::mirror::note_imported(tx, bucket, key, foreign, &content, import_position.lock)
                 .await?;
         }
-        if foreign.last_modified_ms >= writing.head.last_modified_ms {
+        if foreign.last_modified_ms >= target.head.last_modified_ms {
             tx.execute_statement(&heads::advance_clock(
                 bucket.id,
                 key,
@@ -168,7 +168,7 @@ impl Apply for InsertForeign {
             ))
             .await?;
         }
-        writing.head.last_modified_ms = foreign.last_modified_ms;
+        target.head.last_modified_ms = foreign.last_modified_ms;
 
         let policies = Policies::fetch(tx).await?;
         let copy_plan = policies.owed(
@@ -181,21 +181,21 @@ impl Apply for InsertForeign {
             is_marker,
             size: content.size,
             etag: if is_marker { "" } else { &foreign.etag },
-            of_parts: complete.map_or(0, |_| content.size),
+            former_part_bytes: complete.map_or(0, |_| content.size),
             parts: content.parts,
             attributes: &content.attributes,
             lock: content.lock,
-            is_owed: false,
+            has_pending_copies: false,
             logged: origin.logs(event),
         };
-        let published = published(bucket, writing.head, new.version_id.clone(), new.etag);
+        let published = published(bucket, target.head, new.version_id.clone(), new.etag);
         let outcome = crate::engine::apply::json(&CompletedUpload {
             version_id: published.version_id.clone(),
             etag: published.etag.clone(),
             checksum: content.attributes.checksum.clone(),
             group: None,
         })?;
-        let publishing = Publishing::new(
+        let publish_plan = PublishPlan::new(
             tx,
             op,
             blob,
@@ -207,7 +207,7 @@ impl Apply for InsertForeign {
         )?;
         let parts = complete.map(|it| (it, StoredBytes::Upload(it.upload)));
         let mut writes = Writes::new();
-        let publication = publishing.add_to(&mut writes);
+        let publish_checks = publish_plan.add_to(&mut writes);
         writes.extend(
             blob.map(|blob| copy_plan.new_blob(blob, tx.now_ms()))
                 .unwrap_or_default(),
@@ -217,9 +217,9 @@ impl Apply for InsertForeign {
             writes.extend(complete.hand_over(&uid, &outcome, tx.now_ms()));
         }
         let mut changed = slot
-            .fill(tx, writing, opened.existing.as_ref(), &new, writes)
+            .fill(tx, target, locked.existing.as_ref(), &new, writes)
             .await?;
-        publication.check(tx, &mut changed).await?;
+        publish_checks.check(tx, &mut changed).await?;
         Ok(published)
     }
 }
@@ -229,13 +229,13 @@ impl Slot {
     async fn fill(
         &self,
         tx: &mut Tx<'_>,
-        mut writing: Writing<'_>,
-        current: Option<&Existing>,
+        mut target: WriteTarget<'_>,
+        current: Option<&ExistingVersion>,
         new: &NewVersion<'_>,
         other_writes: Writes<'_>,
     ) -> Result<Counts> {
         let (sequence, position) = match self {
-            Self::Logged => return write::replace(tx, writing, current, new, other_writes).await,
+            Self::Logged => return write::replace(tx, target, current, new, other_writes).await,
             Self::Current { sequence, replaced } => {
                 (*sequence, Position::Current(replaced.as_ref()))
             }
@@ -243,8 +243,8 @@ impl Slot {
                 (*sequence, Position::NoncurrentSince(*since_ms))
             }
         };
-        writing.head.sequence = sequence;
-        let change = KeyChange::new(tx, writing, Kind::Adopt(new, position), Disposal::Now)?;
+        target.head.sequence = sequence;
+        let change = KeyChange::new(tx, target, Kind::Adopt(new, position), Disposal::Now)?;
         change.run(tx, other_writes).await
     }
 }

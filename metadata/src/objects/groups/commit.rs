@@ -19,18 +19,18 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
 use crate::objects::groups::staging::shown_version_id;
 use crate::objects::groups::{CommitGroup, GroupState, GroupWrite};
-use crate::objects::lock_key::{BucketRead, KeyRead, Keys, LockKey};
+use crate::objects::lock_key::{BucketRead, KeyRead, LockKey, LockScope};
 use crate::objects::outcomes::Recorded;
 use crate::objects::versions::dating::LifecycleSchedule;
 use crate::objects::versions::drop_bytes::Disposal;
-use crate::objects::versions::write::{self, Existing, NewVersion, Writing};
+use crate::objects::versions::write::{self, ExistingVersion, NewVersion, WriteTarget};
 use crate::objects::versions::{AffectedVersions, KeyChange, Kind};
 use crate::objects::{condition, heads, locks, object_lock};
 use crate::regions::copying::table::{CopyPlan, Policies};
 use crate::regions::destinations::Candidate;
 use crate::regions::{CopyPriority, StoredBytes};
 use crate::snapshots::undo_log;
-use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
+use crate::sql::{FetchedRows, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::uploads::release::{self, KeyOrigin};
 
 /// Number of keys whose statements are sent in one message.
@@ -113,10 +113,10 @@ struct Commit<'c> {
 }
 
 /// A write whose key is locked and whose condition holds.
-struct Locked<'c> {
-    writing: Writing<'c>,
-    current: Option<Existing>,
-    null: Option<Existing>,
+struct LockedWrite<'c> {
+    target: WriteTarget<'c>,
+    current: Option<ExistingVersion>,
+    null: Option<ExistingVersion>,
     new: NewVersion<'c>,
     owed: CopyPlan,
     bytes: StoredBytes,
@@ -135,12 +135,12 @@ impl<'c> Commit<'c> {
             let (mut changes, mut statements) = (Vec::new(), Vec::new());
             for (key, part_number) in keys.iter().zip(&mut part_numbers) {
                 let change = self.change(tx, key, part_number);
-                match change.map_err(|cause| refused(key.writing.key, cause))? {
+                match change.map_err(|cause| refused(key.target.key, cause))? {
                     Some(change) => changes.push(change.after(cut)),
                     // The write deletes a key that does not exist. Locking that key created a row
                     // in `heads`, so queue the row for clean-up.
                     None => {
-                        statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))
+                        statements.push(heads::queue(self.bucket.id, key.target.key, tx.now_ms()))
                     }
                 }
                 statements.extend(
@@ -153,19 +153,23 @@ impl<'c> Commit<'c> {
                 statements.extend(change.in_turn(tx));
             }
             if !statements.is_empty() {
-                tx.fetch_in_turn(&statements).await?;
+                tx.run_sequentially(&statements).await?;
             }
         }
         Ok(growth)
     }
 
-    async fn lock(&self, tx: &mut Tx<'_>, writes: &'c [GroupWrite]) -> Result<Vec<Locked<'c>>> {
+    async fn lock(
+        &self,
+        tx: &mut Tx<'_>,
+        writes: &'c [GroupWrite],
+    ) -> Result<Vec<LockedWrite<'c>>> {
         let null = VersionId::null();
         let (mut reads, mut keys) = (Reads::new(), Vec::with_capacity(writes.len()));
         for write in writes {
             // Lock every key, even an unknown one that this group only deletes, because another
             // group may be creating it.
-            let open = LockKey::new(&self.bucket.name, &write.key, Keys::All);
+            let open = LockKey::new(&self.bucket.name, &write.key, LockScope::All);
             let key = open.add_to(tx, &mut reads);
             let null = (self.bucket.versioning == Versioning::Suspended)
                 .then(|| reads.add(open.of_version(Some(&null)).existing()));
@@ -185,15 +189,15 @@ impl<'c> Commit<'c> {
     fn check(
         &self,
         write: &'c GroupWrite,
-        rows: &mut Fetched,
+        rows: &mut FetchedRows,
         locked: KeyRead,
         null: Option<RowsHandle>,
-    ) -> Result<Locked<'c>> {
+    ) -> Result<LockedWrite<'c>> {
         let (bucket, key) = (self.bucket, write.key.as_slice());
         let (head, current) = locked.read(rows)?;
         let head = head.ok_or(MetadataError::NoSuchBucket)?;
         let null = null.and_then(|null| rows.row(null));
-        let null = null.as_ref().map(Existing::read).transpose()?;
+        let null = null.as_ref().map(ExistingVersion::read).transpose()?;
         match write.is_delete() {
             true => condition::check_delete(&write.condition, current.as_ref())?,
             false => condition::check(&write.condition, current.as_ref())?,
@@ -202,7 +206,7 @@ impl<'c> Commit<'c> {
         // group may refer to that id. Fail if the bucket's versioning has changed since, because
         // the version would get another id.
         if shown_version_id(bucket, &write.uid) != write.version_id {
-            return Err(MetadataError::ChangedMeanwhile);
+            return Err(MetadataError::ChangedDuringUpload);
         }
         let (event, lock) = match write.is_delete() {
             true => (ChangeEvent::Marker, LockState::default()),
@@ -211,8 +215,8 @@ impl<'c> Commit<'c> {
         let copy_plan = self
             .policies
             .owed(bucket, &Candidate::new(key, &write.attributes, write.size));
-        Ok(Locked {
-            writing: Writing { bucket, key, head },
+        Ok(LockedWrite {
+            target: WriteTarget { bucket, key, head },
             null: null.or_else(|| current.clone().filter(|it| it.version_id.is_null())),
             current,
             new: NewVersion {
@@ -221,11 +225,11 @@ impl<'c> Commit<'c> {
                 is_marker: write.is_delete(),
                 size: write.size,
                 etag: &write.etag,
-                of_parts: write.size,
+                former_part_bytes: write.size,
                 parts: write.parts,
                 attributes: &write.attributes,
                 lock,
-                is_owed: write.size > 0 && !copy_plan.to.is_empty(),
+                has_pending_copies: write.size > 0 && !copy_plan.to.is_empty(),
                 logged: self.origin.logs(event),
             },
             owed: copy_plan,
@@ -237,7 +241,7 @@ impl<'c> Commit<'c> {
     fn change<'k>(
         &'k self,
         tx: &Tx<'_>,
-        key: &'k Locked<'k>,
+        key: &'k LockedWrite<'k>,
         part_number: u32,
     ) -> Result<Option<KeyChange<'k>>> {
         let disposal = Disposal::Queued {
@@ -255,7 +259,7 @@ impl<'c> Commit<'c> {
             None if self.bucket.mode.is_importing() => Kind::Hide(deleted),
             None => return Ok(None),
         };
-        KeyChange::new(tx, key.writing, kind, disposal).map(Some)
+        KeyChange::new(tx, key.target, kind, disposal).map(Some)
     }
 }
 

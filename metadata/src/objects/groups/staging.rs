@@ -19,7 +19,7 @@ use crate::objects::lock_key::BucketRead;
 use crate::objects::locks;
 use crate::objects::versions::write;
 use crate::regions::copying::table::Policies;
-use crate::sql::{Counts, Fetched, Reads, RowsHandle, Statement, Tx, Writes};
+use crate::sql::{Counts, FetchedRows, Reads, RowsHandle, Statement, Tx, Writes};
 use crate::uploads;
 use crate::uploads::commands::BeginUpload;
 
@@ -101,7 +101,7 @@ impl<'s> StagingRead<'s> {
     }
 
     /// Fails unless the group is open and can take another key.
-    pub(crate) fn read(self, rows: &mut Fetched) -> Result<Staging<'s>> {
+    pub(crate) fn read(self, rows: &mut FetchedRows) -> Result<Staging<'s>> {
         let bucket = self.bucket.read(rows)?;
         if table::read_state(&rows.take(self.state))? != GroupState::Open {
             return Err(MetadataError::NoSuchGroup);

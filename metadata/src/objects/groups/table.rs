@@ -113,7 +113,11 @@ pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
 
 /// Whether any of a group's bytes are *owed* to another region, which means that they still have to
 /// be copied there.
-pub(crate) async fn is_owed(tx: &mut Tx<'_>, bucket: BucketId, group: &Uuid) -> Result<bool> {
+pub(crate) async fn has_pending_copies(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    group: &Uuid,
+) -> Result<bool> {
     let sql = "SELECT 1 FROM group_writes JOIN slices ON slices.owner = group_writes.uid \
                JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
                WHERE group_writes.group_id = $1 AND owed_copies.bucket_id = $2 LIMIT 1";

@@ -7,7 +7,7 @@ use holdfast_types::Region;
 
 use crate::error::Result;
 use crate::model::{BucketId, Version};
-use crate::objects::lookup::slices::{self, PackedSlice, placed_here};
+use crate::objects::lookup::slices::{self, PackedSlice, join_local_placement};
 use crate::objects::lookup::versions;
 use crate::sql::{Tx, values};
 
@@ -53,7 +53,7 @@ const ON_SQLITE: &str = concat!(
      LEFT JOIN slices ON versions.size <= $3 AND slices.owner = versions.uid \
      AND slices.start = 0 AND slices.len = versions.size \
      LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
-    placed_here!()
+    join_local_placement!()
 );
 
 /// The PostgreSQL form of `ON_SQLITE`. Each `LIMIT 1` forces an index lookup per key. With plain
@@ -77,7 +77,7 @@ const REGION: usize = 14;
 
 /// Returns the current objects for `keys`, in no particular order. An object's slice is included if
 /// it is the only slice, is at most `max_len` bytes long and has a placement in `region`.
-pub(crate) async fn found_many(
+pub(crate) async fn lookup_many(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     keys: &[&[u8]],

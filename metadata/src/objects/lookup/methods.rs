@@ -20,7 +20,10 @@ impl Metadata {
         max_len: u64,
     ) -> Result<Vec<(Version, Option<LocatedSlice>)>> {
         let region = &self.inner.region;
-        let packed = run_query!(self.reader, many::found_many(bucket, keys, max_len, region))?;
+        let packed = run_query!(
+            self.reader,
+            many::lookup_many(bucket, keys, max_len, region)
+        )?;
         let slices: Vec<Option<LocatedSlice>> = self
             .named(|numbers| {
                 let slices = packed.iter().map(|(_, slice)| {

@@ -6,7 +6,7 @@
 //! column, and older binaries ignore it. Rows without a checksum are trusted. Mutable columns
 //! (Object Lock, `is_current` and the lifecycle due time) are not covered.
 //!
-//! Code that writes `attributes` must use [`sealed`], and must verify an existing row's checksum
+//! Code that writes `attributes` must use [`checksummed_json`], and must verify an existing row's checksum
 //! first.
 
 use holdfast_types::mutant::{self, Mutant};
@@ -80,7 +80,7 @@ impl Columns<'_> {
     }
 
     /// Whether the row matches the checksum in `attributes`. A row without a checksum passes.
-    pub(crate) fn agree_with(&self, attributes: &str) -> bool {
+    pub(crate) fn matches_checksum(&self, attributes: &str) -> bool {
         if mutant::active(Mutant::SkipRowCheck) {
             return true;
         }
@@ -103,7 +103,7 @@ fn split(attributes: &str) -> Option<(&str, &str)> {
 }
 
 /// Serializes the attributes for storage, with the checksum of `row` appended.
-pub(crate) fn sealed(row: &Columns<'_>, attributes: &Attributes) -> Result<String> {
+pub(crate) fn checksummed_json(row: &Columns<'_>, attributes: &Attributes) -> Result<String> {
     let mut text = crate::engine::apply::json(attributes)?;
     let sum = row.checksum(&text, "");
     if text.pop() != Some('}') {
@@ -116,7 +116,7 @@ pub(crate) fn sealed(row: &Columns<'_>, attributes: &Attributes) -> Result<Strin
 }
 
 /// Builds the error for a row that fails its checksum.
-pub(crate) fn altered(row: &Columns<'_>) -> MetadataError {
+pub(crate) fn checksum_error(row: &Columns<'_>) -> MetadataError {
     MetadataError::Corrupt(format!(
         "version {} of key `{}` in bucket number {} does not agree with its row's checksum, so \
          the database was altered or is corrupt. The object's data is unchanged; delete nothing. \
@@ -166,22 +166,22 @@ mod tests {
             tagged("a", "b"),
             tagged("row_check", "0123456789abcdef"),
         ] {
-            let text = sealed(&row, &attributes).unwrap();
-            assert!(row.agree_with(&text), "{text}");
+            let text = checksummed_json(&row, &attributes).unwrap();
+            assert!(row.matches_checksum(&text), "{text}");
             // Parse it like an older binary that does not know the member.
             assert_eq!(
                 serde_json::from_str::<Attributes>(&text).unwrap(),
                 attributes
             );
             let plain = serde_json::to_string(&attributes).unwrap();
-            assert!(row.agree_with(&plain), "a row from before: {plain}");
+            assert!(row.matches_checksum(&plain), "a row from before: {plain}");
         }
     }
 
     #[test]
     fn the_format_stays_as_it_is() {
         let version = version();
-        let text = sealed(&Columns::from(&version), &tagged("a", "b")).unwrap();
+        let text = checksummed_json(&Columns::from(&version), &tagged("a", "b")).unwrap();
         assert_eq!(text, r#"{"tags":{"a":"b"},"row_check":"b0bf7d9d1f811540"}"#);
     }
 
@@ -189,7 +189,7 @@ mod tests {
     fn every_flipped_bit_of_the_attributes_is_seen_but_those_of_the_members_name() {
         let version = version();
         let row = Columns::from(&version);
-        let text = sealed(&row, &tagged("owner", "zoe")).unwrap();
+        let text = checksummed_json(&row, &tagged("owner", "zoe")).unwrap();
         let name = text.len() - TAIL_LEN..text.len() - TAIL_LEN + MEMBER.len();
         for at in 0..text.len() {
             for bit in 0..8 {
@@ -199,7 +199,7 @@ mod tests {
                 let Ok(flipped) = String::from_utf8(bytes) else {
                     continue;
                 };
-                let is_seen = !row.agree_with(&flipped)
+                let is_seen = !row.matches_checksum(&flipped)
                     || serde_json::from_str::<Attributes>(&flipped).is_err();
                 assert!(is_seen || name.contains(&at), "{flipped}");
             }
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn every_column_counts() {
         let right = version();
-        let text = sealed(&Columns::from(&right), &right.attributes).unwrap();
+        let text = checksummed_json(&Columns::from(&right), &right.attributes).unwrap();
         let changes: [fn(&mut Version); 10] = [
             |row| row.uid = Uuid::from_u128(6),
             |row| row.bucket.0 = 2,
@@ -225,11 +225,14 @@ mod tests {
         for (number, change) in changes.iter().enumerate() {
             let mut wrong = right.clone();
             change(&mut wrong);
-            assert!(!Columns::from(&wrong).agree_with(&text), "change {number}");
+            assert!(
+                !Columns::from(&wrong).matches_checksum(&text),
+                "change {number}"
+            );
         }
         // Mutable columns do not affect the checksum.
         let mut other = right.clone();
         other.is_current = false;
-        assert!(Columns::from(&other).agree_with(&text));
+        assert!(Columns::from(&other).matches_checksum(&text));
     }
 }

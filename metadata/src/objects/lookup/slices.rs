@@ -52,7 +52,7 @@ macro_rules! slice_columns {
 pub(crate) use slice_columns;
 
 /// Joins a slice to its blob's newest placement in region $4.
-macro_rules! placed_here {
+macro_rules! join_local_placement {
     () => {
         "LEFT JOIN placements ON placements.blob_id = slices.blob_id \
          AND placements.region = $4 \
@@ -60,11 +60,11 @@ macro_rules! placed_here {
          WHERE newest.blob_id = slices.blob_id AND newest.region = $4) "
     };
 }
-pub(crate) use placed_here;
+pub(crate) use join_local_placement;
 
-/// Like `placed_here!`, but falls back to another region if region $4 has no placement. Ignores the
+/// Like `join_local_placement!`, but falls back to another region if region $4 has no placement. Ignores the
 /// leftover placements of a lost blob.
-macro_rules! placed_anywhere {
+macro_rules! join_any_placement {
     () => {
         "LEFT JOIN placements ON placements.blob_id = slices.blob_id \
          AND placements.region = (SELECT nearest.region FROM placements AS nearest \
@@ -75,7 +75,7 @@ macro_rules! placed_anywhere {
          WHERE newest.blob_id = slices.blob_id AND newest.region = placements.region) "
     };
 }
-pub(crate) use placed_anywhere;
+pub(crate) use join_any_placement;
 
 /// Selects the slices of $1 that overlap the range from $2 to $3, using one of the joins above.
 macro_rules! overlapping {
@@ -106,9 +106,9 @@ pub(crate) async fn slices(
     }
     // Slices are contiguous, so the first byte is in the last slice that starts at or before it.
     let sql = if tx.has_regions() {
-        overlapping!(placed_anywhere!())
+        overlapping!(join_any_placement!())
     } else {
-        overlapping!(placed_here!())
+        overlapping!(join_local_placement!())
     };
     let values = values![uid, range.start, range.end, region.as_str()];
     let rows = tx.fetch(sql, values).await?;

@@ -60,7 +60,7 @@ pub(crate) use versions_after;
 
 /// Like `versions_after!`, but also includes deleted and overwritten versions that are kept for the
 /// bucket's snapshots (`kept_versions`).
-macro_rules! stored_after {
+macro_rules! versions_and_kept_after {
     ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
         concat!(
             "(SELECT * FROM (SELECT uid, key, sequence, version_id, size, last_modified_ms, attributes FROM ",
@@ -75,7 +75,7 @@ macro_rules! stored_after {
         )
     };
 }
-pub(crate) use stored_after;
+pub(crate) use versions_and_kept_after;
 
 /// The columns of a version, in the order of [`read`].
 macro_rules! version_columns {
@@ -92,8 +92,8 @@ const ATTRIBUTES: usize = 11;
 /// Reads a version from its row and verifies the row's checksum.
 pub(crate) fn read(row: &Row) -> Result<Version> {
     let version = read_columns(row, Row::number, Row::text)?;
-    if !Columns::from(&version).agree_with(row.str(ATTRIBUTES)?) {
-        return Err(row_check::altered(&Columns::from(&version)));
+    if !Columns::from(&version).matches_checksum(row.str(ATTRIBUTES)?) {
+        return Err(row_check::checksum_error(&Columns::from(&version)));
     }
     Ok(Version {
         attributes: row.json(ATTRIBUTES)?,
@@ -108,7 +108,7 @@ pub(crate) fn read_listed(row: &Row) -> Result<Version> {
     match read(row) {
         Err(MetadataError::Corrupt(what)) => {
             tracing::error!("a listing has a damaged row: {what}");
-            read_columns(row, Row::number_as_it_is, Row::text_as_it_is)
+            read_columns(row, Row::number_lossy, Row::text_lossy)
         }
         read => read,
     }

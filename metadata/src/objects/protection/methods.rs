@@ -11,7 +11,7 @@ use crate::engine::apply::json;
 use crate::error::Result;
 use crate::handle::{Metadata, run_query, unpack_blob};
 use crate::objects::lookup::slices;
-use crate::objects::protection::{self, Scan, Strengthen};
+use crate::objects::protection::{self, QueueUnderprotected, Scan};
 
 impl Metadata {
     /// The placements in all regions of the blobs that hold a range of a version. Empty if the
@@ -32,7 +32,7 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `OutcomeUnknown`. Queueing a blob twice is harmless.
     #[boxed]
-    pub async fn strengthen(&self, command: Strengthen) -> Result<()> {
+    pub async fn queue_underprotected(&self, command: QueueUnderprotected) -> Result<()> {
         self.run(command).await
     }
 

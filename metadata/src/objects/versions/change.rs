@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::dating::LifecycleSchedule;
-use super::drop_bytes::{Disposal, Dropped};
-use super::write::{Existing, NewVersion, Writing};
+use super::drop_bytes::{Disposal, SliceRemoval};
+use super::write::{ExistingVersion, NewVersion, WriteTarget};
 use super::{effects, rows};
 use crate::buckets::quota;
 use crate::engine::apply::json;
@@ -42,10 +42,10 @@ pub(crate) enum Kind<'c> {
         &'c LifecycleSchedule,
     ),
     /// Removes a version, if its lock allows that. The next newest becomes current.
-    Remove(&'c Existing, Bypass, Logged<'c>),
+    Remove(&'c ExistingVersion, Bypass, Logged<'c>),
     /// An import removes a version that it copied earlier and that the source no longer has in that
     /// form.
-    Retract(&'c Existing),
+    Retract(&'c ExistingVersion),
     /// A client deletes an unversioned object that an import has not copied yet. There is no row to
     /// remove, so the delete is recorded to hide the source's object.
     Hide(Logged<'c>),
@@ -57,7 +57,7 @@ pub(crate) enum Kind<'c> {
     /// Changes a version's attributes.
     Update(&'c Version, Edit<'c>),
     /// A client changes a version's lock.
-    Lock(&'c Existing, LockEdit, Logged<'c>),
+    Lock(&'c ExistingVersion, LockEdit, Logged<'c>),
     /// An import gives a version the lock that it has at the source.
     SourceLock(&'c Uuid, LockEdit),
     /// Gives a version the head's sequence, which frees a lower number for an older replica that
@@ -84,27 +84,27 @@ pub(crate) enum LockEdit {
 #[derive(Clone, Copy)]
 pub(crate) enum Position<'c> {
     /// The new version becomes current, above the given previous version.
-    Current(Option<&'c Existing>),
+    Current(Option<&'c ExistingVersion>),
     NoncurrentSince(u64),
 }
 
 /// The versions of a key that a new one affects.
 #[derive(Clone, Copy)]
 pub(crate) struct AffectedVersions<'c> {
-    pub(crate) current: Option<&'c Existing>,
+    pub(crate) current: Option<&'c ExistingVersion>,
     /// The null version, current or not. It is ignored where versioning is enabled.
-    pub(crate) null: Option<&'c Existing>,
+    pub(crate) null: Option<&'c ExistingVersion>,
 }
 
 impl<'c> AffectedVersions<'c> {
     /// Returns the version that is removed.
-    pub(super) fn replaced(self, bucket: &Bucket) -> Option<&'c Existing> {
+    pub(super) fn replaced(self, bucket: &Bucket) -> Option<&'c ExistingVersion> {
         self.null
             .filter(|_| bucket.versioning != Versioning::Enabled)
     }
 
     /// Returns the version that becomes noncurrent.
-    pub(super) fn superseded(self, bucket: &Bucket) -> Option<&'c Existing> {
+    pub(super) fn superseded(self, bucket: &Bucket) -> Option<&'c ExistingVersion> {
         let replaced = self.replaced(bucket).map(|old| old.uid);
         self.current.filter(|it| Some(it.uid) != replaced)
     }
@@ -112,12 +112,12 @@ impl<'c> AffectedVersions<'c> {
 
 /// A validated change, with the values that its statements borrow.
 pub(crate) struct KeyChange<'c> {
-    pub(super) writing: Writing<'c>,
+    pub(super) target: WriteTarget<'c>,
     pub(super) kind: Kind<'c>,
     pub(super) cut: AfterCut,
     /// The new attributes as JSON, with the row's checksum appended. Empty if this kind of change
     /// writes no attributes.
-    pub(super) sealed: String,
+    pub(super) checksummed_json: String,
     /// A [`RemovedLock`] as JSON.
     pub(super) removed_lock: Option<String>,
     /// The version that the change removes, and what happens to its bytes.
@@ -129,8 +129,12 @@ pub(crate) struct KeyChange<'c> {
 
 impl<'c> KeyChange<'c> {
     /// Decides and runs a change that needs no other writes.
-    pub(crate) async fn apply(tx: &mut Tx<'_>, writing: Writing<'c>, kind: Kind<'c>) -> Result<()> {
-        let change = Self::new(tx, writing, kind, Disposal::Now)?;
+    pub(crate) async fn apply(
+        tx: &mut Tx<'_>,
+        target: WriteTarget<'c>,
+        kind: Kind<'c>,
+    ) -> Result<()> {
+        let change = Self::new(tx, target, kind, Disposal::Now)?;
         change.run(tx, Writes::new()).await.map(drop)
     }
 
@@ -138,15 +142,15 @@ impl<'c> KeyChange<'c> {
     /// `disposal` applies to a version that the change removes.
     pub(crate) fn new(
         tx: &Tx<'_>,
-        writing: Writing<'c>,
+        target: WriteTarget<'c>,
         kind: Kind<'c>,
         mut disposal: Disposal,
     ) -> Result<Self> {
-        if writing.head.is_overtaken {
+        if target.head.is_overtaken {
             return Err(MetadataError::Overtaken);
         }
-        let bucket = writing.bucket;
-        let (mut sealed, mut classes, mut copies) = (String::new(), None, None);
+        let bucket = target.bucket;
+        let (mut checksummed_json, mut classes, mut copies) = (String::new(), None, None);
         let (mut removed, mut removed_lock) = (None, None);
         match kind {
             Kind::Write(new, before, _) => {
@@ -155,13 +159,13 @@ impl<'c> KeyChange<'c> {
                     // Only the current version becomes a fallback. If the replaced null version is
                     // noncurrent, the lagging region still has the previously current version,
                     // which is not removed.
-                    if new.is_owed && old.is_current && !old.is_marker {
+                    if new.has_pending_copies && old.is_current && !old.is_marker {
                         disposal = Disposal::Fallback;
                     }
                     removed = Some(object_lock::release_replaced(tx, bucket, old)?);
                     removed_lock = RemovedLock::of(&old.lock, Bypass::No);
                 }
-                sealed = new.sealed_attributes(&writing)?;
+                checksummed_json = new.checksummed_attributes(&target)?;
             }
             Kind::Remove(old, bypass, _) => {
                 removed = Some(object_lock::release(tx, bucket, old, bypass)?);
@@ -172,7 +176,9 @@ impl<'c> KeyChange<'c> {
             }
             // These kinds keep no old version for snapshots, so the limit on the bucket's history
             // does not apply.
-            Kind::Adopt(new, _) | Kind::Inherit(new) => sealed = new.sealed_attributes(&writing)?,
+            Kind::Adopt(new, _) | Kind::Inherit(new) => {
+                checksummed_json = new.checksummed_attributes(&target)?
+            }
             Kind::Update(old, edit) => {
                 let mut new = old.attributes.clone();
                 match edit {
@@ -183,21 +189,21 @@ impl<'c> KeyChange<'c> {
                         classes = Some((ClassChange::between(&old.attributes, &new), old.uid));
                     }
                 }
-                copies = effects::further_copies(bucket, old, &new, edit);
-                sealed = row_check::sealed(&Columns::from(old), &new)?;
+                copies = effects::additional_copies(bucket, old, &new, edit);
+                checksummed_json = row_check::checksummed_json(&Columns::from(old), &new)?;
             }
             Kind::Reorder(old) => {
                 let mut row = Columns::from(old);
-                row.sequence = writing.head.sequence;
-                sealed = row_check::sealed(&row, &old.attributes)?;
+                row.sequence = target.head.sequence;
+                checksummed_json = row_check::checksummed_json(&row, &old.attributes)?;
             }
             Kind::Hide(_) | Kind::Lock(..) | Kind::SourceLock(..) => {}
         }
         Ok(Self {
-            writing,
+            target,
             kind,
             cut: AfterCut::Newest,
-            sealed,
+            checksummed_json,
             removed_lock: removed_lock.as_ref().map(json).transpose()?,
             removed: removed.map(|version| (version, disposal.within(bucket))),
             classes,
@@ -216,7 +222,7 @@ impl<'c> KeyChange<'c> {
     /// rows that each of those changed.
     pub(crate) async fn run(&self, tx: &mut Tx<'_>, other_writes: Writes<'_>) -> Result<Counts> {
         if self.is_limited_by_quota() {
-            quota::check(tx, self.writing.bucket, self.growth()).await?;
+            quota::check(tx, self.target.bucket, self.growth()).await?;
         }
         let changed = self.send(tx, other_writes).await?;
         self.update_lifecycle(tx).await?;
@@ -227,11 +233,11 @@ impl<'c> KeyChange<'c> {
     /// does not update lifecycle due times afterwards, so the change must be a write, or a delete
     /// in an unversioned bucket.
     pub(crate) async fn send(&self, tx: &mut Tx<'_>, other_writes: Writes<'_>) -> Result<Counts> {
-        let (Writing { bucket, key, .. }, mut writes) = (self.writing, other_writes);
+        let (WriteTarget { bucket, key, .. }, mut writes) = (self.target, other_writes);
         writes.extend(self.first_writes(tx));
         let not_before_ms = tx.garbage_not_before_ms();
-        let dropped = self.dropped_now();
-        let dropped = dropped.map(|uid| Dropped::add(&mut writes, uid, not_before_ms));
+        let dropped = self.uid_to_free();
+        let dropped = dropped.map(|uid| SliceRemoval::add(&mut writes, uid, not_before_ms));
         writes.extend(self.writes(tx));
         writes.extend(quota::write(bucket, self.growth()));
         let mut changed = tx.execute_batch(&writes).await?;
@@ -247,12 +253,12 @@ impl<'c> KeyChange<'c> {
     /// Returns the statements of [`Self::send`], so that the caller can pass those of many changes
     /// to [`Tx::fetch_in_turn`]. The caller updates the bucket's totals itself.
     pub(crate) fn in_turn(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
-        assert!(self.dropped_now().is_none(), "the slices must be queued");
+        assert!(self.uid_to_free().is_none(), "the slices must be queued");
         [self.first_writes(tx), self.writes(tx), self.last_writes(tx)].concat()
     }
 
     /// Returns the uid of the removed version, if this transaction frees its bytes.
-    fn dropped_now(&self) -> Option<&Uuid> {
+    fn uid_to_free(&self) -> Option<&Uuid> {
         let (version, disposal) = self.removed.as_ref()?;
         (*disposal == Disposal::Now).then_some(version.uid())
     }
@@ -286,7 +292,7 @@ impl<'c> KeyChange<'c> {
 
     /// The statements that must see the new version.
     fn last_writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
-        let Writing { bucket, key, .. } = self.writing;
+        let WriteTarget { bucket, key, .. } = self.target;
         match self.kind {
             Kind::Write(_, before, dating) if before.superseded(bucket).is_some() => {
                 dating.after_new_noncurrent(tx, bucket.id, key)

@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::buckets::lifecycle::{LifecycleDay, LifecycleRules, Standing, Subject};
+use crate::buckets::lifecycle::{LifecycleDay, LifecycleRules, LifecycleState, Subject};
 use crate::error::Result;
 use crate::model::{Bucket, BucketId, Version};
 use crate::objects::versions::rows::{
     advance_lifecycle_due, advance_lifecycle_due_of_nth, set_lifecycle_due,
 };
-use crate::objects::versions::write::{Existing, NewVersion};
+use crate::objects::versions::write::{ExistingVersion, NewVersion};
 use crate::sql::{Statement, Tx, values};
 
 /// Returns a bucket's lifecycle rules, or `None` if it has none. They stay valid while the bucket's
@@ -70,16 +70,16 @@ impl LifecycleSchedule {
         written_ms: u64,
         may_be_only_version: bool,
     ) -> Option<u64> {
-        let standing = match (new.is_marker, may_be_only_version) {
-            (false, _) => Standing::Current { written_ms },
-            (true, true) => Standing::LoneMarker { written_ms },
-            (true, false) => Standing::MarkerAbove,
+        let state = match (new.is_marker, may_be_only_version) {
+            (false, _) => LifecycleState::Current { written_ms },
+            (true, true) => LifecycleState::LoneMarker { written_ms },
+            (true, false) => LifecycleState::MarkerOverVersions,
         };
         self.next_due_ms(&Subject {
             key,
             size: new.size,
             tags: Some(&new.attributes.tags),
-            standing,
+            state,
         })
     }
 
@@ -87,14 +87,14 @@ impl LifecycleSchedule {
     pub(crate) fn of_replaced(
         &self,
         key: &[u8],
-        replaced: &Existing,
+        replaced: &ExistingVersion,
         since_ms: u64,
     ) -> Option<u64> {
         self.next_due_ms(&Subject {
             key,
             size: replaced.size,
             tags: None,
-            standing: Standing::Noncurrent { since_ms },
+            state: LifecycleState::Noncurrent { since_ms },
         })
     }
 
@@ -107,7 +107,11 @@ impl LifecycleSchedule {
         key: &'k [u8],
     ) -> Vec<Statement<'k>> {
         let (mut writes, now_ms) = (Vec::new(), tx.trusted_ms());
-        for keep in self.rules.iter().flat_map(|rules| rules.kept_newer(key)) {
+        for keep in self
+            .rules
+            .iter()
+            .flat_map(|rules| rules.keep_newer_counts(key))
+        {
             // Skip the current version and the `keep` newest noncurrent versions.
             writes.push(advance_lifecycle_due_of_nth(
                 bucket,
@@ -126,7 +130,7 @@ impl LifecycleSchedule {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         key: &[u8],
-        removed: &Existing,
+        removed: &ExistingVersion,
     ) -> Result<()> {
         if self.rules.is_none() {
             return Ok(());
@@ -142,17 +146,17 @@ impl LifecycleSchedule {
             return Ok(());
         };
         let written_ms = newest.number(3)?;
-        let standing = match (newest.truth(1)?, rows.len()) {
+        let state = match (newest.truth(1)?, rows.len()) {
             (false, _) if !removed.is_current => return Ok(()),
-            (false, _) => Standing::Current { written_ms },
-            (true, 1) => Standing::LoneMarker { written_ms },
-            (true, _) => Standing::MarkerAbove,
+            (false, _) => LifecycleState::Current { written_ms },
+            (true, 1) => LifecycleState::LoneMarker { written_ms },
+            (true, _) => LifecycleState::MarkerOverVersions,
         };
         let subject = Subject {
             key,
             size: newest.number(2)?,
             tags: None,
-            standing,
+            state,
         };
         date(tx, &newest.uuid(0)?, self.next_due_ms(&subject)).await
     }
@@ -168,7 +172,7 @@ impl LifecycleSchedule {
         if !self
             .rules
             .as_ref()
-            .is_some_and(|rules| rules.look_at_tags())
+            .is_some_and(|rules| rules.filter_on_tags())
         {
             return Ok(());
         }
@@ -179,17 +183,17 @@ impl LifecycleSchedule {
             )
             .await?;
         let since_ms = row.map_or(Ok(None), |row| row.optional_number(0))?;
-        let standing = since_ms.map_or(
-            Standing::Current {
+        let state = since_ms.map_or(
+            LifecycleState::Current {
                 written_ms: tagged.last_modified_ms,
             },
-            |since_ms| Standing::Noncurrent { since_ms },
+            |since_ms| LifecycleState::Noncurrent { since_ms },
         );
         let subject = Subject {
             key,
             size: tagged.size,
             tags: Some(tags),
-            standing,
+            state,
         };
         date(tx, &tagged.uid, self.next_due_ms(&subject)).await
     }
@@ -197,11 +201,13 @@ impl LifecycleSchedule {
     /// Returns the due time of a new upload.
     pub(crate) fn of_upload(&self, key: &[u8], begun_ms: u64) -> Option<u64> {
         let rules = self.rules.as_ref()?;
-        rules.abort_of(key, begun_ms, self.day).map(|due| due.0)
+        rules
+            .upload_abort_time(key, begun_ms, self.day)
+            .map(|due| due.0)
     }
 
     fn next_due_ms(&self, subject: &Subject<'_>) -> Option<u64> {
-        self.rules.as_ref()?.look_at_ms(subject, self.day)
+        self.rules.as_ref()?.next_check_ms(subject, self.day)
     }
 }
 

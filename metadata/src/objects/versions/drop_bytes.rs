@@ -30,12 +30,12 @@ use crate::uploads::release::{self, KeyOrigin};
 pub(crate) const ROWS_AT_ONCE: u64 = 250;
 
 /// The writes of a batch that drop an owner's rows, each up to [`ROWS_AT_ONCE`].
-pub(crate) struct Dropped {
+pub(crate) struct SliceRemoval {
     owner: Uuid,
     counts: [CountHandle; 3],
 }
 
-impl Dropped {
+impl SliceRemoval {
     pub(crate) fn add<'w>(writes: &mut Writes<'w>, owner: &'w Uuid, not_before_ms: u64) -> Self {
         Self {
             owner: *owner,
@@ -117,7 +117,7 @@ pub(crate) async fn drop_or_queue(
     key_origin: KeyOrigin<'_>,
 ) -> Result<()> {
     let mut writes = Writes::new();
-    let dropped = Dropped::add(&mut writes, owner, tx.garbage_not_before_ms());
+    let dropped = SliceRemoval::add(&mut writes, owner, tx.garbage_not_before_ms());
     let mut changed = tx.execute_batch(&writes).await?;
     dropped.queue_rest(tx, &mut changed, key_origin).await
 }

@@ -14,7 +14,7 @@ use super::Kind::{
     Adopt, Hide, Inherit, Lock, Remove, Reorder, Retract, SourceLock, Update, Write,
 };
 use super::dating::LifecycleSchedule;
-use super::write::Writing;
+use super::write::WriteTarget;
 use super::{Edit, KeyChange, Position, rows};
 use crate::buckets::quota::Growth;
 use crate::error::Result;
@@ -42,8 +42,9 @@ macro_rules! insert_change {
 impl KeyChange<'_> {
     /// The writes to the key's head and to the versions that remain.
     pub(super) fn add_rows<'w>(&'w self, tx: &Tx<'_>, writes: &mut Vec<Statement<'w>>) {
-        let Writing { bucket, key, head } = self.writing;
-        let (writing, sealed, at_ms) = (&self.writing, &self.sealed, head.last_modified_ms);
+        let WriteTarget { bucket, key, head } = self.target;
+        let (target, checksummed_json, at_ms) =
+            (&self.target, &self.checksummed_json, head.last_modified_ms);
         match self.kind {
             Write(new, before, dating) => {
                 // Other stores order a key's versions by date, so no two may have the same date.
@@ -56,7 +57,7 @@ impl KeyChange<'_> {
                     writes.push(rows::make_noncurrent(&old.uid, at_ms, due_ms));
                 }
                 let due_ms = dating.of_new(key, new, at_ms, superseded.is_none());
-                writes.push(rows::insert(new, writing, sealed, due_ms));
+                writes.push(rows::insert(new, target, checksummed_json, due_ms));
             }
             Remove(old, ..) | Retract(old) if !old.is_current => {}
             Remove(old, ..) | Retract(old) => {
@@ -69,16 +70,25 @@ impl KeyChange<'_> {
             Hide(_) => writes.push(heads::queue(bucket.id, key, tx.now_ms())),
             Adopt(new, Position::Current(old)) => {
                 writes.extend(old.map(|old| rows::make_noncurrent(&old.uid, at_ms, None)));
-                writes.push(rows::insert(new, writing, sealed, None));
+                writes.push(rows::insert(new, target, checksummed_json, None));
             }
             Adopt(new, Position::NoncurrentSince(since_ms)) => {
-                writes.push(rows::insert_noncurrent(new, writing, sealed, since_ms));
+                writes.push(rows::insert_noncurrent(
+                    new,
+                    target,
+                    checksummed_json,
+                    since_ms,
+                ));
             }
-            Inherit(new) => writes.push(rows::insert(new, writing, sealed, None)),
-            Update(old, _) => writes.push(rows::set_attributes(&old.uid, sealed)),
+            Inherit(new) => writes.push(rows::insert(new, target, checksummed_json, None)),
+            Update(old, _) => writes.push(rows::set_attributes(&old.uid, checksummed_json)),
             Lock(old, edit, _) => writes.push(rows::set_lock(&old.uid, edit)),
             SourceLock(uid, edit) => writes.push(rows::set_lock(uid, edit)),
-            Reorder(old) => writes.push(rows::set_sequence(&old.uid, head.sequence, sealed)),
+            Reorder(old) => writes.push(rows::set_sequence(
+                &old.uid,
+                head.sequence,
+                checksummed_json,
+            )),
         }
     }
 
@@ -103,12 +113,7 @@ impl KeyChange<'_> {
             Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
             Adopt(_, Position::Current(_)) => return None,
         };
-        undo_log::record(
-            &self.writing,
-            visible,
-            self.cut,
-            self.writing.head.changed_ms,
-        )
+        undo_log::record(&self.target, visible, self.cut, self.target.head.changed_ms)
     }
 
     /// Builds the change log row, which feeds notifications, change feeds and links.
@@ -146,7 +151,7 @@ impl KeyChange<'_> {
             // inherited object, and an ACL change is not logged as a change of the key.
             Inherit(_) | Update(_, Acl(_)) => return None,
         };
-        let Writing { bucket, key, head } = self.writing;
+        let WriteTarget { bucket, key, head } = self.target;
         let values = values![
             bucket.id.0,
             key,
@@ -170,7 +175,7 @@ impl KeyChange<'_> {
     /// While the bucket is being imported, records a client's delete or update, so that the import
     /// does not undo it.
     pub(super) fn import_override(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
-        let Writing { bucket, key, head } = self.writing;
+        let WriteTarget { bucket, key, head } = self.target;
         let deleted = |id| overrides::insert(bucket.id, key, id, head.last_modified_ms);
         if !bucket.mode.is_importing() {
             return None;
@@ -192,14 +197,14 @@ impl KeyChange<'_> {
 
     /// Keeps a region's lag accurate when a noncurrent version is removed before the region has it.
     pub(super) fn pending_copies(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
-        let Writing { bucket, key, .. } = self.writing;
+        let WriteTarget { bucket, key, .. } = self.target;
         match self.kind {
             Remove(old, ..) | Retract(old) => (!old.is_current && tx.has_regions())
                 .then(|| copying::table::pass_age_to_next_version(bucket.id, key, &old.uid)),
             // For a new version, the calling command queues the copies, because only that command
             // knows which regions already have the bytes.
             Write(..) | Adopt(..) | Inherit(_) => None,
-            // The bytes stay. For updates, see `further_copies`.
+            // The bytes stay. For updates, see `additional_copies`.
             Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => None,
         }
     }
@@ -207,7 +212,7 @@ impl KeyChange<'_> {
     /// Marks the key's fallbacks as no longer needed. Otherwise a recovery from the loss of a
     /// region could bring back a deleted object, or prefer a fallback to a newer version.
     pub(super) fn end_fallbacks(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
-        let Writing { bucket, key, .. } = self.writing;
+        let WriteTarget { bucket, key, .. } = self.target;
         let ends = match self.kind {
             Write(new, before, _) => before
                 .replaced(bucket)
@@ -223,7 +228,7 @@ impl KeyChange<'_> {
     /// Returns the change's effect on the bucket's totals. Delete markers don't count.
     pub(crate) fn growth(&self) -> Growth {
         let (new, old) = match self.kind {
-            Write(new, before, _) => (Some(new), before.replaced(self.writing.bucket)),
+            Write(new, before, _) => (Some(new), before.replaced(self.target.bucket)),
             Adopt(new, _) | Inherit(new) => (Some(new), None),
             Remove(old, ..) | Retract(old) => (None, Some(old)),
             Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => (None, None),
@@ -233,7 +238,7 @@ impl KeyChange<'_> {
         Growth {
             versions: i64::from(added.is_some()) - i64::from(removed.is_some()),
             bytes: added.unwrap_or(0).cast_signed() - removed.unwrap_or(0).cast_signed(),
-            part_bytes: -new.map_or(0, |it| it.of_parts.cast_signed()),
+            part_bytes: -new.map_or(0, |it| it.former_part_bytes.cast_signed()),
         }
     }
 
@@ -251,7 +256,7 @@ impl KeyChange<'_> {
 
     /// Sets the lifecycle dates that depend on the key's state after the change.
     pub(super) async fn update_lifecycle(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let Writing { bucket, key, .. } = self.writing;
+        let WriteTarget { bucket, key, .. } = self.target;
         match self.kind {
             Remove(old, ..) => {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
@@ -265,7 +270,7 @@ impl KeyChange<'_> {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
                 let mut due = dating.after_new_noncurrent(tx, bucket.id, key);
                 due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
-                tx.fetch_in_turn(&due).await.map(drop)
+                tx.run_sequentially(&due).await.map(drop)
             }
             // The end of an import sets the due times of all versions. A fork has no lifecycle
             // rules.
@@ -282,7 +287,7 @@ impl KeyChange<'_> {
 /// Returns the copies that become necessary when a version's attributes change to `new`. These go
 /// to the regions whose filters match the new attributes but not the old ones. Regions that no
 /// longer match keep their stored or pending copies.
-pub(super) fn further_copies(
+pub(super) fn additional_copies(
     bucket: &Bucket,
     old: &Version,
     new: &Attributes,

@@ -6,14 +6,14 @@ use uuid::Uuid;
 use crate::model::BucketId;
 use crate::objects::object_lock::Unlocked;
 use crate::objects::versions::LockEdit;
-use crate::objects::versions::write::{NewVersion, Writing};
+use crate::objects::versions::write::{NewVersion, WriteTarget};
 use crate::sql::{Statement, values};
 
 /// Inserts the key's current version. Earlier statements must have removed the previous current
 /// version or made it noncurrent. `attributes` includes the row's checksum.
 pub(super) fn insert<'w>(
     version: &'w NewVersion<'w>,
-    writing: &Writing<'w>,
+    target: &WriteTarget<'w>,
     attributes: &'w String,
     due_ms: Option<u64>,
 ) -> Statement<'w> {
@@ -21,13 +21,13 @@ pub(super) fn insert<'w>(
          is_marker, size, etag, last_modified_ms, parts, attributes, lifecycle_due_ms, \
          lock_mode, retain_until_ms, legal_hold) \
          SELECT $1, $2, $3, $4, $5, 1, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true";
-    insertion(sql, version, writing, attributes, due_ms)
+    insertion(sql, version, target, attributes, due_ms)
 }
 
 fn insertion<'w>(
     sql: &'static str,
     version: &'w NewVersion<'w>,
-    writing: &Writing<'w>,
+    target: &WriteTarget<'w>,
     attributes: &'w String,
     date_ms: Option<u64>,
 ) -> Statement<'w> {
@@ -36,14 +36,14 @@ fn insertion<'w>(
         sql,
         values![
             &version.uid,
-            writing.bucket.id.0,
-            writing.key,
-            writing.head.sequence,
+            target.bucket.id.0,
+            target.key,
+            target.head.sequence,
             &version.version_id.0,
             version.is_marker,
             version.size,
             version.etag,
-            writing.head.last_modified_ms,
+            target.head.last_modified_ms,
             version.parts,
             attributes,
             date_ms,
@@ -52,26 +52,30 @@ fn insertion<'w>(
             version.lock.legal_hold
         ],
     )
-    .after_those_before()
+    .after_earlier_writes()
 }
 
 /// Inserts an imported or replicated version beneath others.
 pub(super) fn insert_noncurrent<'w>(
     version: &'w NewVersion<'w>,
-    writing: &Writing<'w>,
+    target: &WriteTarget<'w>,
     attributes: &'w String,
     since_ms: u64,
 ) -> Statement<'w> {
     let sql = "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, is_marker, size, etag, \
                last_modified_ms, parts, attributes, noncurrent_since_ms, lock_mode, retain_until_ms, legal_hold) \
                SELECT $1, $2, $3, $4, $5, 0, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true";
-    insertion(sql, version, writing, attributes, Some(since_ms))
+    insertion(sql, version, target, attributes, Some(since_ms))
 }
 
-/// Changes a version's sequence. `sealed` is its attributes with the row's new checksum.
-pub(super) fn set_sequence<'w>(uid: &'w Uuid, sequence: u64, sealed: &'w str) -> Statement<'w> {
+/// Changes a version's sequence. `checksummed_json` is its attributes with the row's new checksum.
+pub(super) fn set_sequence<'w>(
+    uid: &'w Uuid,
+    sequence: u64,
+    checksummed_json: &'w str,
+) -> Statement<'w> {
     let sql = "UPDATE versions SET sequence = $2, attributes = $3 WHERE uid = $1";
-    Statement::new(sql, values![uid, sequence, sealed])
+    Statement::new(sql, values![uid, sequence, checksummed_json])
 }
 
 pub(super) fn delete(old: &Unlocked) -> Statement<'_> {
@@ -110,13 +114,13 @@ pub(super) fn promote_next<'w>(
          WHERE next.bucket_id = $1[member] AND next.key = $2[member] AND next.uid <> $3[member] \
          ORDER BY next.sequence DESC LIMIT 1) FROM generate_subscripts($1, 1) AS member))",
     )
-    .after_those_before()
+    .after_earlier_writes()
 }
 
-/// Replaces a version's attributes. `sealed` includes the row's checksum.
-pub(super) fn set_attributes<'w>(uid: &'w Uuid, sealed: &'w str) -> Statement<'w> {
+/// Replaces a version's attributes. `checksummed_json` includes the row's checksum.
+pub(super) fn set_attributes<'w>(uid: &'w Uuid, checksummed_json: &'w str) -> Statement<'w> {
     let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1";
-    Statement::new(sql, values![uid, sealed])
+    Statement::new(sql, values![uid, checksummed_json])
         .in_sets("UPDATE versions SET attributes = $2[array_position($1, uid)] WHERE uid = ANY($1)")
 }
 

@@ -109,7 +109,7 @@ macro_rules! overlap_len {
 pub(crate) use {overlap, overlap_len};
 
 /// Gives `part` slices that share the bytes of `source` in `range`.
-pub(crate) fn take_references<'s>(
+pub(crate) fn share_slices<'s>(
     source: &'s Uuid,
     range: &Range<u64>,
     part: &'s Part,

@@ -40,7 +40,7 @@ pub(crate) struct Head {
 
 /// The fields of an existing version that a write needs.
 #[derive(Debug, Clone)]
-pub(crate) struct Existing {
+pub(crate) struct ExistingVersion {
     pub(crate) uid: Uuid,
     pub(crate) version_id: VersionId,
     pub(crate) is_current: bool,
@@ -59,13 +59,13 @@ pub(crate) struct NewVersion<'v> {
     pub(crate) size: u64,
     pub(crate) etag: &'v str,
     /// The number of its bytes that were counted as upload parts until now.
-    pub(crate) of_parts: u64,
+    pub(crate) former_part_bytes: u64,
     pub(crate) parts: Option<u32>,
     pub(crate) attributes: &'v Attributes,
     pub(crate) lock: LockState,
     /// Whether a copy to another region is pending. If so, the replaced version is kept until that
     /// copy has arrived.
-    pub(crate) is_owed: bool,
+    pub(crate) has_pending_copies: bool,
     pub(crate) logged: Logged<'v>,
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn last_change<'k>(bucket: &'k str, key: &'k [u8]) -> Statement<'k> {
     )
 }
 
-/// The columns of a version, in the order of [`Existing::read`].
+/// The columns of a version, in the order of [`ExistingVersion::read`].
 macro_rules! existing_columns {
     () => {
         "uid, version_id, is_current, is_marker, size, etag, last_modified_ms, lock_mode, \
@@ -174,7 +174,7 @@ pub(crate) async fn exact(
     bucket: BucketId,
     key: &[u8],
     version_id: &VersionId,
-) -> Result<Option<Existing>> {
+) -> Result<Option<ExistingVersion>> {
     let row = tx
         .fetch_one(
             concat!(
@@ -185,7 +185,7 @@ pub(crate) async fn exact(
             values![bucket.0, key, &version_id.0],
         )
         .await?;
-    row.as_ref().map(Existing::read).transpose()
+    row.as_ref().map(ExistingVersion::read).transpose()
 }
 
 /// Returns the version id for a new version.
@@ -198,7 +198,7 @@ pub(crate) fn new_version_id(versioning: Versioning, uid: &Uuid) -> VersionId {
 
 /// A key that is being written to.
 #[derive(Clone, Copy)]
-pub(crate) struct Writing<'w> {
+pub(crate) struct WriteTarget<'w> {
     pub(crate) bucket: &'w Bucket,
     pub(crate) key: &'w [u8],
     pub(crate) head: Head,
@@ -212,12 +212,12 @@ pub(crate) struct Writing<'w> {
 /// Returns the row counts of those writes, which the caller must check.
 pub(crate) async fn replace(
     tx: &mut Tx<'_>,
-    writing: Writing<'_>,
-    current: Option<&Existing>,
+    target: WriteTarget<'_>,
+    current: Option<&ExistingVersion>,
     new: &NewVersion<'_>,
     other_writes: Writes<'_>,
 ) -> Result<Counts> {
-    let Writing { bucket, key, .. } = writing;
+    let WriteTarget { bucket, key, .. } = target;
     let mut null = current
         .filter(|current| current.version_id.is_null())
         .cloned();
@@ -231,7 +231,7 @@ pub(crate) async fn replace(
         null: null.as_ref(),
     };
     let kind = Kind::Write(new, before, &dating);
-    let change = KeyChange::new(tx, writing, kind, Disposal::Now)?;
+    let change = KeyChange::new(tx, target, kind, Disposal::Now)?;
     change.run(tx, other_writes).await
 }
 
@@ -244,11 +244,11 @@ impl<'v> NewVersion<'v> {
             is_marker: true,
             size: 0,
             etag: "",
-            of_parts: 0,
+            former_part_bytes: 0,
             parts: None,
             attributes,
             lock: LockState::default(),
-            is_owed: false,
+            has_pending_copies: false,
             logged,
         }
     }
@@ -266,34 +266,34 @@ impl<'v> NewVersion<'v> {
             is_marker: false,
             size: source.size,
             etag: &source.etag,
-            of_parts: 0,
+            former_part_bytes: 0,
             parts: source.parts,
             attributes: &source.attributes,
             lock: LockState::default(),
-            is_owed: false,
+            has_pending_copies: false,
             logged: origin.logs(ChangeEvent::Copy),
         }
     }
 
     /// Serializes the attributes with the row's checksum.
-    pub(super) fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String> {
+    pub(super) fn checksummed_attributes(&self, target: &WriteTarget<'_>) -> Result<String> {
         let row = Columns {
             uid: &self.uid,
-            bucket: writing.bucket.id,
-            key: writing.key,
-            sequence: writing.head.sequence,
+            bucket: target.bucket.id,
+            key: target.key,
+            sequence: target.head.sequence,
             version_id: &self.version_id,
             is_marker: self.is_marker,
             size: self.size,
             etag: self.etag,
-            last_modified_ms: writing.head.last_modified_ms,
+            last_modified_ms: target.head.last_modified_ms,
             parts: self.parts,
         };
-        row_check::sealed(&row, self.attributes)
+        row_check::checksummed_json(&row, self.attributes)
     }
 }
 
-impl Existing {
+impl ExistingVersion {
     /// Reads a version from its [`existing_columns!`].
     pub(crate) fn read(row: &Row) -> Result<Self> {
         Ok(Self {

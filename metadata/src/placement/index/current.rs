@@ -53,7 +53,7 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Cu
     for row in tx.fetch(DEBTS.text(dialect), values![&blobs]).await? {
         let debt = FragmentDebt {
             index: FragmentIndex(row.small(3)?),
-            meant: None,
+            intended_drive_id: None,
             kind: debts::kind(row.str(5)?)?,
             created_ms: row.number(6)?,
         };
@@ -67,7 +67,7 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Cu
         }
         found.push(CurrentPlacement {
             blob: row.blob(0)?,
-            region: row.text_as_it_is(1)?,
+            region: row.text_lossy(1)?,
             placed: read(row, &mut debts),
         });
     }
@@ -84,7 +84,7 @@ fn read(row: &Row, debts: &mut Debts) -> Option<Placed> {
         own.retain(|(debt, _)| debt.index.0 < placement.layout.width());
     }
     let len = row.number(2).ok()?;
-    placement.is_whole().then_some(Placed {
+    placement.has_valid_len().then_some(Placed {
         len,
         placement,
         debts: own,

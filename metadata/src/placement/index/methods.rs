@@ -235,7 +235,7 @@ impl Metadata {
             len: row.bytes.div_ceil(row.blobs) * u64::from(layout.k()),
             placement: self.inner.drives.unpack(&packed).ok()?,
         };
-        packed.is_whole().then_some(PlacementSet {
+        packed.has_valid_len().then_some(PlacementSet {
             sample,
             damaged: row.damaged,
             blobs: row.blobs,
@@ -399,7 +399,7 @@ fn unpack_placed(
 ) -> Result<BlobWithDebts, UnknownNumber> {
     let debts = placed.debts.iter().map(|(debt, intended)| FragmentDebt {
         // This is only a hint about where the fragment may be.
-        meant: drive_numbers.drive(*intended).ok().flatten(),
+        intended_drive_id: drive_numbers.drive(*intended).ok().flatten(),
         ..*debt
     });
     Ok(BlobWithDebts {

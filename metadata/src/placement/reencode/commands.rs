@@ -44,7 +44,10 @@ impl Apply for BeginMove {
             .iter()
             .map(|(_, drive)| tx.drives().stored_number(Some(*drive)))
             .collect::<Result<Vec<u32>, _>>()?;
-        if !drives::commands::removed_of(tx, targets).await?.is_empty() {
+        if !drives::commands::removed_among(tx, targets)
+            .await?
+            .is_empty()
+        {
             return Ok(BeginOutcome::Gone);
         }
         // Fragments left by earlier attempts can be deleted early.
@@ -88,15 +91,15 @@ impl Apply for SwitchPlacement {
             .await?;
         let packed = tx.drives().pack(&self.to.drives)?;
         let named = numbers(&packed).map(|(_, number)| number);
-        if !drives::commands::removed_of(tx, named).await?.is_empty() {
+        if !drives::commands::removed_among(tx, named).await?.is_empty() {
             return Err(MetadataError::SourceChanged);
         }
         let last_generation = current.last_generation;
         placements::insert_reencoded(tx, &self.blob, &self.to, &packed, last_generation, self.job)
             .await?;
-        debts::forget_stale(tx, &self.blob, region).await?;
+        debts::delete_stale(tx, &self.blob, region).await?;
         self.record_debts(tx).await?;
-        Ok(SwitchOutcome::Made)
+        Ok(SwitchOutcome::Applied)
     }
 }
 
@@ -165,7 +168,7 @@ impl Apply for SettleLayoutChecks {
         });
         let writes: Vec<_> = done.chain(postponed).collect();
         if !writes.is_empty() {
-            tx.fetch_in_turn(&writes).await?;
+            tx.run_sequentially(&writes).await?;
         }
         Ok(())
     }

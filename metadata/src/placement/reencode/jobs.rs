@@ -28,7 +28,7 @@ pub async fn start_reencode(
     prefix: &[u8],
     kind: JobKind,
 ) -> Result<ReencodeJob> {
-    let bucket = crate::buckets::commands::lock_for_publish(tx, bucket).await?;
+    let bucket = crate::buckets::commands::lock_shared(tx, bucket).await?;
     tx.execute(
         "DELETE FROM reencode_jobs WHERE bucket_id = $1 AND is_open = 0",
         values![bucket.id.0],
@@ -73,7 +73,7 @@ pub async fn set_reencode_state(
     bucket: &str,
     state: JobState,
 ) -> Result<ReencodeJob> {
-    let bucket = crate::buckets::commands::lock_for_publish(tx, bucket).await?;
+    let bucket = crate::buckets::commands::lock_shared(tx, bucket).await?;
     let ended_ms = (!state.is_open()).then_some(tx.now_ms());
     let row = tx
         .fetch_one(
@@ -97,7 +97,7 @@ pub async fn set_reencode_state(
 }
 
 /// Takes the lease of the oldest running job that no other worker holds.
-pub(crate) async fn take_job(
+pub(crate) async fn claim_job(
     tx: &mut Tx<'_>,
     region: Region,
     holder: Uuid,
@@ -106,7 +106,7 @@ pub(crate) async fn take_job(
     if tx.has_regions() {
         regions::end_finished_jobs(tx).await?;
     }
-    if regions::is_added(tx, &region).await? {
+    if regions::is_secondary(tx, &region).await? {
         return regions::take(tx, &region, &holder).await;
     }
     let now_ms = tx.database_now_ms().await?;

@@ -152,7 +152,7 @@ pub(crate) async fn due(
         let check = LayoutCheck {
             number: row.number(0)?,
             attempts: row.small(1)?,
-            is_owed: row.truth(2)?,
+            has_pending_copies: row.truth(2)?,
             placed: None,
             owner: row.optional_json(8)?,
             is_underprotected: row.truth(9)?,

@@ -14,7 +14,7 @@ use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
 use crate::model::BucketId;
 use crate::placement::owners;
 use crate::placement::reencode::commands::abandon_move;
-use crate::placement::reencode::jobs::take_job;
+use crate::placement::reencode::jobs::claim_job;
 use crate::placement::reencode::{
     BeginMove, BeginOutcome, BlobOwners, Cursor, JobState, LayoutCheck, ReencodeJob, SaveJob,
     SettleLayoutChecks, SwitchOutcome, SwitchPlacement, VisitedBlob, layout_checks,
@@ -40,7 +40,7 @@ impl Metadata {
                 self.reader,
                 queries::page(region, bucket, prefix, after.as_ref(), limit)
             )?;
-            if page.is_empty() || page.iter().any(|met| met.blob.is_some()) {
+            if page.is_empty() || page.iter().any(|visited| visited.blob.is_some()) {
                 break page;
             }
             after = page.pop().map(|last| last.cursor);
@@ -48,14 +48,14 @@ impl Metadata {
         self.named(|numbers| {
             packed
                 .iter()
-                .filter_map(|met| Some((met, met.blob.as_ref()?)))
-                .map(|(met, blob)| {
+                .filter_map(|visited| Some((visited, visited.blob.as_ref()?)))
+                .map(|(visited, blob)| {
                     Ok(VisitedBlob {
-                        cursor: met.cursor.clone(),
-                        key: met.key.clone(),
-                        storage_class: met.storage_class.clone(),
+                        cursor: visited.cursor.clone(),
+                        key: visited.key.clone(),
+                        storage_class: visited.storage_class.clone(),
                         blob: unpack_blob(numbers, blob)?,
-                        made_by: met.made_by,
+                        made_by: visited.made_by,
                     })
                 })
                 .collect()
@@ -141,9 +141,9 @@ impl Metadata {
 
     /// Leases a running job that no other worker holds, for `lease_ms`.
     #[boxed]
-    pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
+    pub async fn claim_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
         let region = self.inner.region.clone();
-        run_command!(self, take_job(region, holder, lease_ms))
+        run_command!(self, claim_job(region, holder, lease_ms))
     }
 
     /// Saves a job's progress and renews its lease. Returns the job's current state, or `None` if

@@ -20,7 +20,7 @@ use crate::regions::queries::region as read_region;
 use crate::sql::{Tx, values};
 
 /// Whether `region` is a region other than the first.
-pub(crate) async fn is_added(tx: &mut Tx<'_>, region: &Region) -> Result<bool> {
+pub(crate) async fn is_secondary(tx: &mut Tx<'_>, region: &Region) -> Result<bool> {
     let sql = "SELECT 1 FROM regions WHERE name = $1";
     Ok(tx.has_regions() && tx.exists(sql, values![region.as_str()]).await?)
 }

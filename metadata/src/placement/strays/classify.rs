@@ -48,14 +48,16 @@ impl Apply for ClassifyFragment {
         let (decision, is_new) = match (state.as_deref(), placed) {
             (_, Some(placed)) if placed == number => return Ok(FragmentClass::Placed),
             // A generation that a re-encode has replaced is never used again.
-            (Some("live"), None) if placements::is_past(tx, fragment).await? => {
-                (FragmentClass::Noted, self.record_stray(tx, number).await?)
-            }
+            (Some("live"), None) if placements::is_superseded(tx, fragment).await? => (
+                FragmentClass::NewStray,
+                self.record_stray(tx, number).await?,
+            ),
             // A re-encode records its fragments before it writes them. An unrecorded fragment of a
             // later generation was therefore written after a backup that has since been restored.
-            (Some("live"), None) if placements::raise_last_generation(tx, fragment).await? => {
-                (FragmentClass::Noted, self.record_stray(tx, number).await?)
-            }
+            (Some("live"), None) if placements::raise_last_generation(tx, fragment).await? => (
+                FragmentClass::NewStray,
+                self.record_stray(tx, number).await?,
+            ),
             (Some("live"), placed) => {
                 let elsewhere = match placed {
                     None | Some(0) => None,
@@ -68,9 +70,15 @@ impl Apply for ClassifyFragment {
                 if elsewhere.is_none() || elsewhere != self.seen_on {
                     return Ok(FragmentClass::Surplus { elsewhere });
                 }
-                (FragmentClass::Noted, self.record_stray(tx, number).await?)
+                (
+                    FragmentClass::NewStray,
+                    self.record_stray(tx, number).await?,
+                )
             }
-            _ => (FragmentClass::Noted, self.record_stray(tx, number).await?),
+            _ => (
+                FragmentClass::NewStray,
+                self.record_stray(tx, number).await?,
+            ),
         };
         Ok(if is_new {
             decision
@@ -84,6 +92,6 @@ impl ClassifyFragment {
     /// Records the fragment as a stray. Returns whether the record is new.
     async fn record_stray(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
         let not_before_ms = tx.now_ms().saturating_add(self.quarantine_ms);
-        strays::note_found(tx, number, &self.found.fragment, not_before_ms).await
+        strays::record_found_fragment(tx, number, &self.found.fragment, not_before_ms).await
     }
 }

@@ -27,7 +27,7 @@ use self::objects::{ACLS, ObjectComparison};
 pub use self::rows::Revocations;
 pub(super) use self::rows::each_row;
 use self::source::Source;
-use self::state::State;
+use self::state::AccessState;
 use super::RestoreError;
 
 /// A location that may hold a newer state than the backup.
@@ -73,7 +73,7 @@ pub async fn plan_access(
     backup: File,
     locations: &[NewerState],
 ) -> Result<AccessPlan, RestoreError> {
-    let old = State::of_image(backup.try_clone()?).await?;
+    let old = AccessState::of_image(backup.try_clone()?).await?;
     let (mut plan, mut search) = (AccessPlan::default(), NewerStates::default());
     let (aside, others): (Vec<_>, Vec<_>) =
         (locations.iter()).partition(|it| matches!(it, NewerState::SetAside(_)));
@@ -150,11 +150,11 @@ struct NewerStates {
 struct NewerCandidate {
     name: String,
     source: Source,
-    state: State,
+    state: AccessState,
 }
 
 impl NewerStates {
-    async fn read(&mut self, locations: &[&NewerState], old: &State) {
+    async fn read(&mut self, locations: &[&NewerState], old: &AccessState) {
         for location in locations {
             for (name, source) in self.sources(location).await {
                 match source.state(old).await {

@@ -38,7 +38,7 @@ pub(crate) async fn begin_backup(
             .filter(|known| known.expires_ms <= trusted_ms)
             .min_by_key(|known| known.expires_ms);
         match oldest {
-            Some(oldest) => forget(tx, &oldest.id).await?,
+            Some(oldest) => delete_record(tx, &oldest.id).await?,
             None => return Err(MetadataError::Exists("backup a thousand times")),
         };
     }
@@ -78,14 +78,14 @@ pub async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
     if id == BACKUP_ROW_ID {
         return Err(MetadataError::NotFound("backup"));
     }
-    match forget(tx, &id).await? {
+    match delete_record(tx, &id).await? {
         0 => Err(MetadataError::NotFound("backup")),
         _ => Ok(()),
     }
 }
 
-async fn forget(tx: &mut Tx<'_>, id: &Uuid) -> Result<u64> {
-    backup_objects::keep_protected(tx, id).await?;
+async fn delete_record(tx: &mut Tx<'_>, id: &Uuid) -> Result<u64> {
+    backup_objects::remember_backup_key(tx, id).await?;
     tx.execute("DELETE FROM backups WHERE backup_id = $1", values![id])
         .await
 }

@@ -32,7 +32,7 @@ impl Metadata {
     /// newest first, as [`Metadata::backups`] returns them. Bytes that several backups keep count
     /// for each of them. Reads all garbage rows.
     #[boxed]
-    pub async fn held_by(&self, backups: &[Backup]) -> Result<Vec<u64>> {
+    pub async fn bytes_held_by_backups(&self, backups: &[Backup]) -> Result<Vec<u64>> {
         let mut held = Vec::with_capacity(backups.len());
         let (mut sum, mut until_ms) = (0, u64::MAX >> 1);
         for backup in backups {

@@ -35,7 +35,7 @@ pub struct Restore {
     /// watch its offset.
     pub content: std::fs::File,
     /// The target database.
-    pub into: RestoreInto,
+    pub into: RestoreTarget,
     /// The file stores of the available drives, which also record the epoch and their cluster.
     pub file_stores: Vec<Arc<dyn FileStore>>,
     /// The cluster that the drives belong to, if there are any drives.
@@ -47,7 +47,7 @@ pub struct Restore {
 }
 
 /// The target database of a restore.
-pub enum RestoreInto {
+pub enum RestoreTarget {
     /// An SQLite file. An existing database at that path is renamed.
     Sqlite(PathBuf),
     /// A `postgres://...` URL of a database that contains no metadata.
@@ -101,10 +101,10 @@ pub enum RestoreError {
 /// # Errors
 /// See [`RestoreError`].
 pub fn restore(request: Restore) -> BoxFuture<'static, Result<Restored, RestoreError>> {
-    Box::pin(restore_now(request))
+    Box::pin(restore_unboxed(request))
 }
 
-async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
+async fn restore_unboxed(request: Restore) -> Result<Restored, RestoreError> {
     let file = std::path::absolute(&request.file)?;
     let backup_path = file.display().to_string();
     let image = tokio::task::spawn_blocking(move || {
@@ -121,13 +121,13 @@ async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
         return Err(RestoreError::OtherCluster { ours, theirs });
     }
     let file_stores = request.file_stores.clone();
-    let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&file_stores))
+    let newest_drive_epoch = tokio::task::spawn_blocking(move || newest_epoch(&file_stores))
         .await
         .map_err(io::Error::other)?;
-    let drives_epoch = on_drives.max(image.header().epoch);
+    let drives_epoch = newest_drive_epoch.max(image.header().epoch);
     let (now_ms, revocations) = (request.now_ms, &request.revocations);
     match &request.into {
-        RestoreInto::Sqlite(database) => {
+        RestoreTarget::Sqlite(database) => {
             into_sqlite(
                 image,
                 database.clone(),
@@ -138,7 +138,7 @@ async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
             )
             .await
         }
-        RestoreInto::Postgres(url) => {
+        RestoreTarget::Postgres(url) => {
             into_postgres(image, url, &backup_path, drives_epoch, now_ms, revocations).await
         }
     }
@@ -171,7 +171,7 @@ fn marks(
     ]
 }
 
-const SET: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
+const UPSERT_META: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
 /// Completes the backup's own record. The image was taken before its length was known, and its
@@ -210,7 +210,8 @@ async fn begin_epoch(
 ) -> sqlx::Result<()> {
     let text = |text: &str| Cell::Text(text.to_owned());
     let mut statements = Vec::new();
-    statements.extend(marks.map(|(name, value)| (SET, vec![text(name), Cell::Text(value)])));
+    statements
+        .extend(marks.map(|(name, value)| (UPSERT_META, vec![text(name), Cell::Text(value)])));
     if let Some(backup) = info.backup {
         let id = Cell::Bytes(backup.as_bytes().to_vec());
         let bytes = Cell::Integer(i64::try_from(info.bytes).unwrap_or(i64::MAX));
@@ -235,9 +236,9 @@ async fn into_sqlite(
     revocations: &Revocations,
 ) -> Result<Restored, RestoreError> {
     let drives_epoch = drives_epoch.max(epoch_of(&database).await);
-    let fresh = database.with_added_extension("restoring");
-    remove_database(&fresh)?;
-    let mut connection = create_unsynced(&fresh).await?;
+    let temporary_path = database.with_added_extension("restoring");
+    remove_database(&temporary_path)?;
+    let mut connection = create_unsynced(&temporary_path).await?;
     let (group, version) = (image.header().group, image.header().schema.version);
     schema::migrate_sqlite_to(&mut connection, version).await?;
     let mut transaction = connection.begin().await?;
@@ -256,7 +257,7 @@ async fn into_sqlite(
     transaction.commit().await?;
     let epoch = Position::of_sqlite(&mut connection).await?.epoch;
     connection.close().await?;
-    let set_aside = tokio::task::spawn_blocking(move || put_in_place(&fresh, &database))
+    let set_aside = tokio::task::spawn_blocking(move || put_in_place(&temporary_path, &database))
         .await
         .map_err(io::Error::other)??;
     Ok(Restored {

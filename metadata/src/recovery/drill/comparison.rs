@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use rusqlite::Connection;
 
-use super::{Cursor, DrillError, DrillPass, DrillSpace, Replayed};
+use super::{Cursor, DrillError, DrillPass, DrillSpace, ReplayedChange};
 use crate::recovery::image::{Cell, Schema, checksum};
 use crate::recovery::row_journal::JournalError;
 use crate::recovery::row_journal::catalog::key_of;
@@ -102,14 +102,14 @@ impl Comparison {
     }
 
     /// Adds entries of the journal. Returns whether the file is still within its limit.
-    pub(super) fn replay(&mut self, entries: &[Replayed]) -> Result<bool, JournalError> {
+    pub(super) fn replay(&mut self, entries: &[ReplayedChange]) -> Result<bool, JournalError> {
         let staging = &self.staging;
         let mut find = staging.prepare_cached(
             "SELECT 1 FROM entries WHERE place = ?1 AND key = ?2 AND cells IS NOT NULL",
         )?;
         let mut mark = staging
             .prepare_cached("UPDATE entries SET is_recent = 1 WHERE place = ?1 AND key = ?2")?;
-        for Replayed {
+        for ReplayedChange {
             change,
             is_recent,
             must_exist,

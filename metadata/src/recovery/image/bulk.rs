@@ -22,7 +22,7 @@ const INDEXES: &str = "SELECT \
 
 /// One load, within one transaction.
 #[derive(Default)]
-pub(super) struct Bulk {
+pub(super) struct BulkLoad {
     /// The tables whose indexes were dropped.
     tables: Vec<String>,
     /// The statements that build the indexes of the last of them.
@@ -31,7 +31,7 @@ pub(super) struct Bulk {
     enable_triggers: Vec<String>,
 }
 
-impl Bulk {
+impl BulkLoad {
     pub(super) async fn begin(
         &mut self,
         connection: &mut PgConnection,

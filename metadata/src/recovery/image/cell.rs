@@ -37,8 +37,8 @@ pub(crate) fn put_cell(bytes: &mut Vec<u8>, cell: &Cell) {
             bytes.push(1);
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        Cell::Text(text) => put_long(bytes, 2, text.as_bytes()),
-        Cell::Bytes(content) => put_long(bytes, 3, content),
+        Cell::Text(text) => put_with_length(bytes, 2, text.as_bytes()),
+        Cell::Bytes(content) => put_with_length(bytes, 3, content),
     }
 }
 
@@ -47,15 +47,17 @@ pub(crate) fn put_value(bytes: &mut Vec<u8>, value: ValueRef<'_>) -> Result<(), 
     match value {
         ValueRef::Null => put_cell(bytes, &Cell::Null),
         ValueRef::Integer(number) => put_cell(bytes, &Cell::Integer(number)),
-        ValueRef::Text(text) if std::str::from_utf8(text).is_ok() => put_long(bytes, 2, text),
-        ValueRef::Blob(content) => put_long(bytes, 3, content),
+        ValueRef::Text(text) if std::str::from_utf8(text).is_ok() => {
+            put_with_length(bytes, 2, text)
+        }
+        ValueRef::Blob(content) => put_with_length(bytes, 3, content),
         ValueRef::Text(_) => return Err(Malformed("a text value is not UTF-8")),
         ValueRef::Real(_) => return Err(Malformed("a value has the unsupported type REAL")),
     }
     Ok(())
 }
 
-fn put_long(bytes: &mut Vec<u8>, kind: u8, content: &[u8]) {
+fn put_with_length(bytes: &mut Vec<u8>, kind: u8, content: &[u8]) {
     let len =
         u32::try_from(content.len()).expect("no column holds 4 GiB: requests are far smaller");
     bytes.push(kind);

@@ -15,7 +15,7 @@ use super::cell::{Cell, of_sqlite};
 use super::frames::{Header, ImageError, ImageWriter, Source};
 use super::tables::{Schema, schema_of_postgres, schema_of_sqlite};
 use crate::engine::Snapshot;
-use crate::engine::postgres::Pooled;
+use crate::engine::postgres::PooledConnection;
 use crate::recovery::journal::Position;
 
 /// The header fields that come from the caller and not from the database.
@@ -162,7 +162,7 @@ async fn counters_of_sqlite(
 }
 
 async fn dump_postgres(
-    connection: &mut Pooled,
+    connection: &mut PooledConnection,
     info: &HeaderInfo,
     chunks: &mpsc::Sender<Bytes>,
 ) -> Result<Header, ImageError> {

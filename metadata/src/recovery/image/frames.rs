@@ -232,7 +232,7 @@ pub struct ImageReader {
     at: u64,
     rows: Vec<u64>,
     digests: Vec<u64>,
-    ended: bool,
+    has_ended: bool,
 }
 
 impl ImageReader {
@@ -277,7 +277,7 @@ impl ImageReader {
             at: 16 + frame_len(payload.len()),
             rows: vec![0; tables],
             digests: vec![0; tables],
-            ended: false,
+            has_ended: false,
         })
     }
 
@@ -288,7 +288,7 @@ impl ImageReader {
 
     /// Returns the next frame, or `None` after the end frame.
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, ImageError> {
-        if self.ended {
+        if self.has_ended {
             return Ok(None);
         }
         let (kind, payload) = read_frame(&mut *self.source, self.number, self.at)?;
@@ -312,7 +312,7 @@ impl ImageReader {
                 if self.source.read(&mut [0])? != 0 {
                     return Err(damaged("there is data after its trailer"));
                 }
-                self.ended = true;
+                self.has_ended = true;
                 Frame::End
             }
             _ => return Err(damaged("a frame has an unknown type")),
@@ -382,12 +382,12 @@ const fn frame_len(payload: usize) -> u64 {
 
 fn read_frame(source: &mut dyn Read, number: u64, at: u64) -> Result<(u8, Vec<u8>), ImageError> {
     let damaged = |what| ImageError::Damaged { at, what };
-    let cut = |error: io::Error| match error.kind() {
+    let read_error = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
         _ => error.into(),
     };
     let mut head = [0; 5];
-    source.read_exact(&mut head).map_err(cut)?;
+    source.read_exact(&mut head).map_err(read_error)?;
     let len = u32::from_le_bytes([head[1], head[2], head[3], head[4]]);
     if len > MAX_FRAME_BYTES {
         return Err(damaged("a frame is too long"));
@@ -398,7 +398,7 @@ fn read_frame(source: &mut dyn Read, number: u64, at: u64) -> Result<(u8, Vec<u8
         return Err(damaged("it is truncated"));
     }
     let mut sum = [0; 8];
-    source.read_exact(&mut sum).map_err(cut)?;
+    source.read_exact(&mut sum).map_err(read_error)?;
     let expected = checksum(&[&number.to_le_bytes(), &head, &payload]);
     if u64::from_le_bytes(sum) != expected {
         return Err(damaged("a checksum does not match"));

@@ -10,7 +10,7 @@ use sqlx::sqlite::SqliteArguments;
 use sqlx::{Arguments as _, AssertSqlSafe, PgConnection, SqliteConnection};
 use tokio::sync::mpsc;
 
-use super::bulk::Bulk;
+use super::bulk::BulkLoad;
 use super::cell::Cell;
 use super::frames::{Frame, Header, ImageError, ImageInfo, ImageReader};
 use super::tables::{Schema, Table, schema_of_postgres, schema_of_sqlite};
@@ -25,7 +25,7 @@ pub(crate) enum Target<'c> {
 }
 
 /// Number of frames that are buffered between reading and loading.
-const FRAMES: usize = 4;
+const BUFFERED_FRAMES: usize = 4;
 
 /// Loads `image` into `target`, within the connection's current transaction.
 pub(crate) async fn load(image: ImageReader, target: Target<'_>) -> Result<ImageInfo, ImageError> {
@@ -44,7 +44,7 @@ pub(crate) async fn load_counting(
         Target::Postgres(connection) => schema_of_postgres(connection).await?,
     };
     check_schema(&header, &our_schema)?;
-    let mut bulk = Bulk::default();
+    let mut bulk = BulkLoad::default();
     if let Target::Postgres(connection) = &mut target {
         bulk.begin(connection, &our_schema).await?;
     }
@@ -53,7 +53,7 @@ pub(crate) async fn load_counting(
             .run(format!("DELETE FROM \"{}\"", table.name))
             .await?;
     }
-    let (sender, mut frames) = mpsc::channel(FRAMES);
+    let (sender, mut frames) = mpsc::channel(BUFFERED_FRAMES);
     let reading = tokio::task::spawn_blocking(move || read(image, &sender));
     let mut generation = None;
     while let Some(frame) = frames.recv().await {
@@ -194,7 +194,7 @@ impl Target<'_> {
 
     async fn insert(
         &mut self,
-        bulk: &mut Bulk,
+        bulk: &mut BulkLoad,
         table: &Table,
         rows: &[Vec<Cell>],
     ) -> Result<(), sqlx::Error> {

@@ -122,7 +122,7 @@ pub(crate) async fn schema_of_postgres(
         .await?;
     let version = version_of(version)?;
     let recorded: Option<String> = sqlx::query_scalar("SELECT value FROM meta WHERE name = $1")
-        .bind(own_tables::RECORDED)
+        .bind(own_tables::TABLES_ROW)
         .fetch_optional(&mut *connection)
         .await?;
     let own = own_tables::of_database(version, recorded.as_deref()).ok_or_else(|| {

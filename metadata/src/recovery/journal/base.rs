@@ -20,7 +20,7 @@ use crate::recovery::image::{HeaderInfo, dump};
 pub(crate) type Snapshots = Arc<dyn Fn() -> BoxFuture<'static, Result<Snapshot>> + Send + Sync>;
 
 /// Number of chunks that are buffered for the slowest drive.
-const CHUNKS: usize = 4;
+const BUFFERED_CHUNKS: usize = 4;
 /// Bytes written between syncs. A larger sync would delay the syncs of journal records.
 const SYNC_BYTES: u64 = 8 << 20;
 /// The timeout for one operation on a drive.
@@ -134,7 +134,7 @@ pub(super) async fn write(
     let targets = join_all(file_stores.into_iter().map(Target::begin)).await;
     let mut targets: Vec<Target> = targets.into_iter().flatten().collect();
     let mut snapshot = snapshots().await.map_err(io::Error::other)?;
-    let (sender, mut chunks) = mpsc::channel(CHUNKS);
+    let (sender, mut chunks) = mpsc::channel(BUFFERED_CHUNKS);
     let term = info.term;
     let dumping = tokio::spawn(async move { dump(&mut snapshot, &info, &sender).await });
     let mut bytes = 0;

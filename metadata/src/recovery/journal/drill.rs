@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::survey::{Survey, open_image};
 use super::{Position, record};
 use crate::engine::Snapshot;
-use crate::recovery::drill::{Cursor, DrillError, Replayed, Source};
+use crate::recovery::drill::{Cursor, DrillError, ReplayedChange, Source};
 use crate::recovery::image::{
     Cell, Frame, ImageReader, Schema, arguments, of_sqlite, quoted_names, schema_of_sqlite,
 };
@@ -129,7 +129,7 @@ impl Source for SqliteSource {
         Ok(true)
     }
 
-    async fn replay(&mut self) -> Result<Option<Vec<Replayed>>, DrillError> {
+    async fn replay(&mut self) -> Result<Option<Vec<ReplayedChange>>, DrillError> {
         let mut replay = self.replay.take().expect("it has caught up");
         let read = spawn_blocking(move || (replay.next(), replay));
         let (entries, replay) = read.await.map_err(io::Error::from)?;
@@ -176,13 +176,13 @@ impl Replay {
     }
 
     /// Returns the next batch of entries: first the image's rows, then the records' changes.
-    fn next(&mut self) -> Result<Option<Vec<Replayed>>, DrillError> {
+    fn next(&mut self) -> Result<Option<Vec<ReplayedChange>>, DrillError> {
         while let Some(image) = self.images.last_mut() {
             match image.next() {
                 Ok(Some(Frame::Rows { table, rows })) => {
                     // The row may already have been read from another copy of the image.
                     let entry = |row| {
-                        Ok(Replayed {
+                        Ok(ReplayedChange {
                             must_exist: None,
                             ..self.entry(0, record::Change::Insert { table, row })?
                         })
@@ -212,7 +212,7 @@ impl Replay {
             .map(Some)
     }
 
-    fn entry(&self, group: u64, change: record::Change) -> Result<Replayed, DrillError> {
+    fn entry(&self, group: u64, change: record::Change) -> Result<ReplayedChange, DrillError> {
         let must_exist = Some(!matches!(change, record::Change::Insert { .. }));
         let (table_index, mut key, row) = match change {
             record::Change::Insert { table, row } | record::Change::Update { table, row } => {
@@ -235,7 +235,7 @@ impl Replay {
             stamp: group,
             number: 0,
         };
-        Ok(Replayed {
+        Ok(ReplayedChange {
             change,
             is_recent: group > self.start_group,
             must_exist,

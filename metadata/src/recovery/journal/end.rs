@@ -12,7 +12,7 @@ use holdfast_types::{ClusterId, FileStore};
 
 use super::base::disk_io;
 use super::names::Name;
-use super::notice::{Notice, post};
+use super::notice::{Notice, write_notice};
 
 /// Ends the journal on `file_stores`, if there ever was one, because the metadata is elsewhere from
 /// `epoch` on. Returns one error message for each drive that could not be notified. The caller must
@@ -40,7 +40,7 @@ pub async fn end(
     let notified = file_stores.into_iter().map(|file_store| {
         let (drive, notice) = (file_store.drive(), notice.clone());
         async move {
-            let notified = disk_io(move || post(&*file_store, &notice, true)).await;
+            let notified = disk_io(move || write_notice(&*file_store, &notice, true)).await;
             notified
                 .err()
                 .map(|error| format!("drive {drive}: {error}"))

@@ -17,10 +17,10 @@ pub(super) struct HolderChecks {
     /// Holders whose files predate this process and have not been checked yet. They are checked
     /// back to back.
     unchecked: Vec<DriveId>,
-    running: Option<Running>,
+    running: Option<RunningCheck>,
 }
 
-struct Running {
+struct RunningCheck {
     drive: DriveId,
     reading: JoinHandle<Option<String>>,
     _until_dropped: CheckGuard,
@@ -70,7 +70,7 @@ impl HolderChecks {
             (!damaged.is_empty()).then_some(damaged)
         });
         self.last = Some(drive);
-        self.running = Some(Running {
+        self.running = Some(RunningCheck {
             drive,
             reading,
             _until_dropped: guard,
@@ -79,8 +79,8 @@ impl HolderChecks {
 
     /// Returns the holder and a description of the damage, if a finished check has found any.
     pub(super) async fn result(&mut self) -> Option<(DriveId, String)> {
-        let done = |running: &mut Running| running.reading.is_finished();
-        let Running { drive, reading, .. } = self.running.take_if(done)?;
+        let done = |running: &mut RunningCheck| running.reading.is_finished();
+        let RunningCheck { drive, reading, .. } = self.running.take_if(done)?;
         if self.unchecked.is_empty() {
             self.next = Instant::now() + self.interval;
         }

@@ -39,7 +39,7 @@ impl Survey {
             end.epoch == database_position.epoch
                 && (end.group >= database_position.group || descendants.contains(&end.mark))
         });
-        match ends.max_by_key(|(newness, _)| *newness) {
+        match ends.max_by_key(|(position_order, _)| *position_order) {
             Some((_, newest)) if newest.mark == database_position.mark => Lineage::Current,
             Some((_, newest)) => match self.marks_between(database_position.mark, newest.mark) {
                 Some(marks) => Lineage::Behind(marks),

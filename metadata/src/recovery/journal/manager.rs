@@ -39,7 +39,7 @@ use self::start::PostponedStart;
 use super::base::{ImageSpeed, Snapshots, disk_io};
 use super::holder_checks::HolderChecks;
 use super::names::Name;
-use super::notice::{Notice, post};
+use super::notice::{Notice, write_notice};
 use super::quorum::Quorums;
 use super::record::Record;
 use super::segment::{SegmentHeader, SegmentWriter};
@@ -64,9 +64,9 @@ struct OpenSegment {
     segment: Arc<Mutex<SegmentWriter>>,
     name: String,
     /// Whether the drive also has an image, and so counts as a holder.
-    counts: bool,
+    has_image: bool,
     /// Whether a record was appended to the segment.
-    used: bool,
+    has_records: bool,
 }
 
 /// The manager of the journal's holders, terms and images.
@@ -130,7 +130,7 @@ impl JournalManager {
         let counting = self
             .segments
             .iter()
-            .filter(|(_, open_segment)| open_segment.counts);
+            .filter(|(_, open_segment)| open_segment.has_image);
         counting.map(|(drive, _)| *drive).collect()
     }
 
@@ -166,7 +166,7 @@ impl JournalManager {
     fn failure_suffix(&self) -> String {
         match self.last_error.as_str() {
             "" => String::new(),
-            complaint => format!(" ({complaint})"),
+            last_failure => format!(" ({last_failure})"),
         }
     }
 
@@ -181,7 +181,7 @@ impl JournalManager {
         let record = Arc::new(record.clone());
         let (began, mut times) = (Instant::now(), Vec::new());
         let appends = self.segments.iter_mut().map(|(drive, open_segment)| {
-            open_segment.used = true;
+            open_segment.has_records = true;
             let (drive, segment, record) = (
                 *drive,
                 Arc::clone(&open_segment.segment),
@@ -240,9 +240,9 @@ impl JournalManager {
             let new: Vec<_> = self
                 .segments
                 .iter_mut()
-                .filter(|(_, open_segment)| !open_segment.counts)
+                .filter(|(_, open_segment)| !open_segment.has_image)
                 .map(|(drive, open_segment)| {
-                    open_segment.used = true;
+                    open_segment.has_records = true;
                     (*drive, Arc::clone(&open_segment.segment))
                 })
                 .collect();
@@ -308,7 +308,7 @@ impl JournalManager {
         self.notified_drives.remove(&drive);
         self.segments
             .remove(&drive)
-            .is_some_and(|open_segment| open_segment.counts)
+            .is_some_and(|open_segment| open_segment.has_image)
     }
 
     /// Runs the journal's maintenance. Call this between groups, about once a second.
@@ -420,7 +420,7 @@ impl JournalManager {
         self.new_term().await;
         self.segments
             .values_mut()
-            .for_each(|open_segment| open_segment.used = true);
+            .for_each(|open_segment| open_segment.has_records = true);
         self.rebase().await;
         if let Some(image_task) = &mut self.image_task {
             image_task.repairs = on_holders.into_iter().map(|it| it.0).collect();
@@ -472,7 +472,7 @@ impl JournalManager {
             let delivery = async move {
                 (
                     drive,
-                    disk_io(move || post(&*file_store, &notice, stale)).await,
+                    disk_io(move || write_notice(&*file_store, &notice, stale)).await,
                 )
             };
             needs_notice.then_some(delivery)
@@ -517,8 +517,8 @@ impl JournalManager {
                     let open_segment = OpenSegment {
                         segment,
                         name: name.clone(),
-                        counts: before.is_some_and(|open_segment| open_segment.counts),
-                        used: false,
+                        has_image: before.is_some_and(|open_segment| open_segment.has_image),
+                        has_records: false,
                     };
                     self.segments.insert(drive, open_segment);
                 }

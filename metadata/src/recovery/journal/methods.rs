@@ -16,10 +16,10 @@ use crate::recovery::image::{HeaderInfo, ImageError, dump};
 use crate::recovery::journal::{JournalConfig, JournalSize, JournalStatus};
 
 /// Number of an image's chunks that are buffered for the receiver.
-const CHUNKS: usize = 4;
-const POLL: Duration = Duration::from_millis(50);
+const BUFFERED_CHUNKS: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for an image of some tens of GB on a hard disk.
-const IMAGE_LIMIT: Duration = Duration::from_secs(600);
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An image that is being written, as a stream of chunks and a final result. The image is complete
 /// only if that result is `Ok`.
@@ -40,8 +40,8 @@ impl Metadata {
     /// drives are not an error: the journal is then stopped, and refuses commits until there are
     /// enough.
     #[boxed]
-    pub async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
-        self.inner.engine.keep_journal(config).await
+    pub async fn start_journal(&self, config: JournalConfig) -> Result<(), String> {
+        self.inner.engine.start_journal(config).await
     }
 
     /// Returns the journal's status, or `None` if there is no journal.
@@ -75,7 +75,7 @@ impl Metadata {
     #[boxed]
     pub async fn continue_journal_without(&self, drive: DriveId) -> Result<(), String> {
         let change = JournalChange::DeclareLost(drive);
-        match self.change_journal(change, IMAGE_LIMIT).await? {
+        match self.change_journal(change, IMAGE_TIMEOUT).await? {
             true => Ok(()),
             false => Err("the metadata journal is still being copied to the drives".to_owned()),
         }
@@ -91,7 +91,7 @@ impl Metadata {
             if began.elapsed() >= limit {
                 return Ok(false);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(true)
     }
@@ -113,7 +113,7 @@ impl Metadata {
         shared_state.lock().leaving = Some(drive);
         let (began, is_moving) = (Instant::now(), || shared_state.lock().leaving.is_some());
         while is_moving() && began.elapsed() < limit {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         !is_moving()
     }
@@ -133,7 +133,7 @@ impl Metadata {
             term: 0,
         };
         let mut snapshot = self.inner.engine.image_snapshot().await?;
-        let (sender, chunks) = mpsc::channel(CHUNKS);
+        let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         let done = tokio::spawn(async move { dump(&mut snapshot, &info, &sender).await.map(drop) });
         Ok(ImageStream { chunks, done })
     }

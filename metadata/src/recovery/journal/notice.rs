@@ -126,8 +126,12 @@ impl Notice {
 }
 
 /// Writes `notice` to a drive and removes older notices. Fails if the drive has a newer notice. If
-/// `stale` is set, also removes the drive's images and segments.
-pub(super) fn post(file_store: &dyn FileStore, notice: &Notice, stale: bool) -> io::Result<()> {
+/// `removes_data_files` is set, also removes the drive's images and segments.
+pub(super) fn write_notice(
+    file_store: &dyn FileStore,
+    notice: &Notice,
+    removes_data_files: bool,
+) -> io::Result<()> {
     let notice_name = Name::Notice {
         epoch: notice.epoch,
         term: notice.term,
@@ -159,7 +163,7 @@ pub(super) fn post(file_store: &dyn FileStore, notice: &Notice, stale: bool) -> 
     for (name, parsed) in &names {
         let old = match parsed {
             Name::Notice { .. } => *parsed < notice_name,
-            Name::Base { .. } | Name::Segment { .. } => stale,
+            Name::Base { .. } | Name::Segment { .. } => removes_data_files,
         };
         if old {
             file_store.remove(name)?;

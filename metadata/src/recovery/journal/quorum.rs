@@ -87,11 +87,15 @@ impl JournalSize {
         notice: Option<&Notice>,
     ) -> Quorum {
         let named = notice.iter().flat_map(|it| &it.drives).copied();
-        let kept: BTreeSet<DriveId> = named.filter(|it| registered.contains(it)).collect();
-        let Some(notice) = notice.filter(|_| !kept.is_empty()) else {
+        let remaining_members: BTreeSet<DriveId> =
+            named.filter(|it| registered.contains(it)).collect();
+        let Some(notice) = notice.filter(|_| !remaining_members.is_empty()) else {
             return self.quorum(registered);
         };
-        let (notices, wanted) = (notice.needed.clamp(1, kept.len()), self.quorum(kept));
+        let (notices, wanted) = (
+            notice.needed.clamp(1, remaining_members.len()),
+            self.quorum(remaining_members),
+        );
         Quorum {
             notices,
             holders: wanted.holders.min(notices),

@@ -75,14 +75,15 @@ impl RecordHeader {
     /// Decodes the first [`HEAD_LEN`] bytes of a page, if a record of this segment begins there.
     pub(super) fn decode(bytes: &[u8], segment: &Uuid, offset: u64) -> Option<Self> {
         let mut reader = CellReader(bytes);
-        let fits = reader.take(4).ok()? == MAGIC && reader.u32().ok()? == 0;
+        let is_valid = reader.take(4).ok()? == MAGIC && reader.u32().ok()? == 0;
         let (len, count) = (reader.u32().ok()?, reader.u32().ok()?);
-        let fits = fits && reader.id().ok()? == *segment.as_bytes() && reader.u64().ok()? == offset;
+        let is_valid =
+            is_valid && reader.id().ok()? == *segment.as_bytes() && reader.u64().ok()? == offset;
         let (epoch, term, group) = (reader.u64().ok()?, reader.u64().ok()?, reader.u64().ok()?);
         let mark = Uuid::from_bytes(reader.id().ok()?);
         let before = Uuid::from_bytes(reader.id().ok()?);
         let position = Position { epoch, group, mark };
-        fits.then_some(Self {
+        is_valid.then_some(Self {
             position,
             term,
             before,

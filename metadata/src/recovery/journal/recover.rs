@@ -40,13 +40,13 @@ use crate::recovery::image::{ImageError, Target, load};
 use crate::schema;
 
 /// Number of groups that are replayed in one transaction.
-const GROUPS_AT_ONCE: usize = 256;
+const GROUPS_PER_TRANSACTION: usize = 256;
 
 /// The recovery actions that the operator allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Permission {
     /// Only actions that are certain to lose nothing.
-    Careful,
+    LosslessOnly,
     /// Restore the newest state on the available drives, whatever the state of the database. The
     /// existing database is set aside.
     RestoreFromDrives,
@@ -194,7 +194,7 @@ pub enum RecoverError {
         files.join(", "),
         others.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
-    Unread {
+    UnreadableFiles {
         /// The unreadable files, each with its drive.
         files: Vec<String>,
         /// Drives that had copies of those files.
@@ -221,7 +221,7 @@ impl From<RedoError> for RecoverError {
     fn from(error: RedoError) -> Self {
         match error {
             RedoError::Database(error) => Self::Database(error),
-            other @ RedoError::DoesNotFit { .. } => Self::Impossible(other.to_string()),
+            other @ RedoError::DoesNotApply { .. } => Self::Impossible(other.to_string()),
         }
     }
 }
@@ -233,10 +233,10 @@ impl From<RedoError> for RecoverError {
 /// See [`RecoverError`]. After an error nothing has changed, except that the disk reserve may have
 /// been released. The reserve is a file that is deleted to make space on a full disk.
 pub fn recover(recovery: Recovery) -> BoxFuture<'static, Result<Recovered, RecoverError>> {
-    Box::pin(recover_now(recovery))
+    Box::pin(recover_unboxed(recovery))
 }
 
-async fn recover_now(recovery: Recovery) -> Result<Recovered, RecoverError> {
+async fn recover_unboxed(recovery: Recovery) -> Result<Recovered, RecoverError> {
     let Recovery {
         database,
         file_stores,
@@ -246,8 +246,8 @@ async fn recover_now(recovery: Recovery) -> Result<Recovered, RecoverError> {
     let survey = tokio::task::spawn_blocking(move || Survey::take(&file_stores))
         .await
         .map_err(|error| RecoverError::Io(io::Error::other(error)))?;
-    for complaint in &survey.read_errors {
-        tracing::warn!("metadata journal: {complaint}");
+    for read_error in &survey.read_errors {
+        tracing::warn!("metadata journal: {read_error}");
     }
     if !database.exists() {
         return if survey.is_empty() {
@@ -283,7 +283,7 @@ async fn or_disk_full<T>(
             | RecoverError::DamagedUnproven { .. }
             | RecoverError::Database(_),
         ) => match free_space::lack(database).await {
-            Some(full) => Err(OpenError::NoRoom(full).into()),
+            Some(full) => Err(OpenError::NoSpace(full).into()),
             None => result,
         },
         _ => result,
@@ -317,7 +317,7 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
             });
         }
     };
-    if let Some(epoch) = survey.ended().filter(|epoch| *epoch > ours.epoch) {
+    if let Some(epoch) = survey.end_epoch().filter(|epoch| *epoch > ours.epoch) {
         connection.close().await?;
         return Err(RecoverError::Moved { epoch });
     }
@@ -442,7 +442,7 @@ pub(super) async fn redo_all(
     marks: &[Uuid],
 ) -> Result<Position, RecoverError> {
     let mut version = 0;
-    for marks in marks.chunks(GROUPS_AT_ONCE) {
+    for marks in marks.chunks(GROUPS_PER_TRANSACTION) {
         let mut transaction = connection.begin().await?;
         for mark in marks {
             let (record, theirs) = survey.record(*mark).map_err(RecoverError::Impossible)?;
@@ -463,14 +463,16 @@ async fn restore(
     database: &Path,
     permission: Permission,
 ) -> Result<Recovered, RecoverError> {
-    if let Some(epoch) = survey.ended() {
+    if let Some(epoch) = survey.end_epoch() {
         return Err(RecoverError::Moved { epoch });
     }
     if let Err(doubt) = survey.prove_newest() {
-        if permission == Permission::Careful {
+        if permission == Permission::LosslessOnly {
             return Err(match doubt {
                 Uncertainty::Missing(missing) => RecoverError::NotProven { missing },
-                Uncertainty::Unread { files, others } => RecoverError::Unread { files, others },
+                Uncertainty::UnreadableFiles { files, others } => {
+                    RecoverError::UnreadableFiles { files, others }
+                }
             });
         }
         tracing::warn!(
@@ -480,7 +482,7 @@ async fn restore(
     }
     let chain = match survey.chain() {
         Ok(chain) => chain,
-        Err(reason) if permission == Permission::Careful => {
+        Err(reason) if permission == Permission::LosslessOnly => {
             return Err(RecoverError::Impossible(reason));
         }
         Err(reason) => {
@@ -490,8 +492,8 @@ async fn restore(
                 .ok_or(RecoverError::Impossible(reason))?
         }
     };
-    let fresh = sibling_path(database, ".restoring");
-    let Rebuilt { to, rows, groups } = rebuild(survey, &chain, &fresh).await?;
+    let new_database = sibling_path(database, ".restoring");
+    let RebuiltDatabase { to, rows, groups } = rebuild(survey, &chain, &new_database).await?;
     if to != chain.end {
         return Err(RecoverError::Impossible(format!(
             "the journal records end at commit group {} instead of {}",
@@ -499,7 +501,7 @@ async fn restore(
         )));
     }
     let database = database.to_owned();
-    let set_aside = tokio::task::spawn_blocking(move || put_in_place(&fresh, &database))
+    let set_aside = tokio::task::spawn_blocking(move || put_in_place(&new_database, &database))
         .await
         .map_err(io::Error::other)??;
     Ok(Recovered::Restored {
@@ -511,7 +513,7 @@ async fn restore(
 }
 
 /// A rebuilt database.
-struct Rebuilt {
+struct RebuiltDatabase {
     to: Position,
     /// Number of rows in the image.
     rows: u64,
@@ -519,18 +521,22 @@ struct Rebuilt {
     groups: usize,
 }
 
-/// Builds a database at `fresh` from the chain.
-async fn rebuild(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Rebuilt, RecoverError> {
+/// Builds a database at `new_database` from the chain.
+async fn rebuild(
+    survey: &Survey,
+    chain: &Chain,
+    new_database: &Path,
+) -> Result<RebuiltDatabase, RecoverError> {
     let mut last = RecoverError::Impossible("there is no metadata image".to_owned());
     for (base, groups) in &chain.bases {
         let marks = chain.last(*groups);
-        remove_database(fresh)?;
+        remove_database(new_database)?;
         let (file_store, name) = (Arc::clone(&base.file_store), base.name.clone());
         let rebuilt = async {
             let image = tokio::task::spawn_blocking(move || open_image(&*file_store, &name))
                 .await
                 .map_err(io::Error::other)??;
-            let mut connection = create_unsynced(fresh).await?;
+            let mut connection = create_unsynced(new_database).await?;
             schema::migrate_sqlite_to(&mut connection, image.header().schema.version).await?;
             let mut transaction = connection.begin().await?;
             let info = load(image, Target::Sqlite(&mut transaction)).await?;
@@ -540,7 +546,7 @@ async fn rebuild(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Rebuilt
             terms::begin_after(&mut connection, survey.newest_term(to.epoch)).await?;
             connection.close().await?;
             let groups = marks.len();
-            Ok(Rebuilt { to, rows, groups })
+            Ok(RebuiltDatabase { to, rows, groups })
         };
         match rebuilt.await {
             Ok(rebuilt) => return Ok(rebuilt),
@@ -561,12 +567,12 @@ fn sibling_path(database: &Path, suffix: &str) -> PathBuf {
 }
 
 /// The suffixes of SQLite's auxiliary files, and of the database itself.
-const FILES: [&str; 4] = ["-wal", "-shm", "-journal", ""];
+const FILE_SUFFIXES: [&str; 4] = ["-wal", "-shm", "-journal", ""];
 
 /// Creates a database that is durable only after [`put_in_place`].
-pub(crate) async fn create_unsynced(fresh: &Path) -> sqlx::Result<SqliteConnection> {
+pub(crate) async fn create_unsynced(new_database: &Path) -> sqlx::Result<SqliteConnection> {
     SqliteConnectOptions::new()
-        .filename(fresh)
+        .filename(new_database)
         .create_if_missing(true)
         .journal_mode(SqliteJournalMode::Memory)
         .synchronous(SqliteSynchronous::Off)
@@ -577,17 +583,17 @@ pub(crate) async fn create_unsynced(fresh: &Path) -> sqlx::Result<SqliteConnecti
 
 /// Removes a database and its auxiliary files.
 pub(crate) fn remove_database(database: &Path) -> io::Result<()> {
-    for suffix in FILES {
+    for suffix in FILE_SUFFIXES {
         durable::remove_if_exists(&sibling_path(database, suffix))?;
     }
     Ok(())
 }
 
-/// Sets aside any existing file at `database`, and durably renames `fresh` to that path.
-pub(crate) fn put_in_place(fresh: &Path, database: &Path) -> io::Result<Option<PathBuf>> {
-    File::open(fresh)?.sync_all()?;
+/// Sets aside any existing file at `database`, and durably renames `new_database` to that path.
+pub(crate) fn put_in_place(new_database: &Path, database: &Path) -> io::Result<Option<PathBuf>> {
+    File::open(new_database)?.sync_all()?;
     let aside = set_aside(database)?;
-    std::fs::rename(fresh, database)?;
+    std::fs::rename(new_database, database)?;
     durable::sync_parent(database)?;
     Ok(aside)
 }
@@ -600,7 +606,7 @@ pub(crate) fn put_in_place(fresh: &Path, database: &Path) -> io::Result<Option<P
 pub fn set_aside(database: &Path) -> io::Result<Option<PathBuf>> {
     let aside = sibling_path(database, &format!(".set-aside-{}", Uuid::now_v7().simple()));
     let mut set_aside = None;
-    for suffix in FILES {
+    for suffix in FILE_SUFFIXES {
         match std::fs::rename(sibling_path(database, suffix), sibling_path(&aside, suffix)) {
             Ok(()) => set_aside = Some(aside.clone()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

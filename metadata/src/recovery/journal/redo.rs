@@ -14,7 +14,7 @@ use crate::recovery::image::{Cell, Schema, Table, arguments, insert_sqlite};
 pub(crate) enum RedoError {
     /// The record does not apply to the database's current state.
     #[error("commit group {group} does not apply to the database: {what}")]
-    DoesNotFit { group: u64, what: String },
+    DoesNotApply { group: u64, what: String },
     /// The database returned an error.
     #[error("the database failed: {0}")]
     Database(#[from] sqlx::Error),
@@ -27,13 +27,13 @@ pub(crate) async fn redo(
     record_schema: &Schema,
     record: &Record,
 ) -> Result<(), RedoError> {
-    let does_not_fit = |problem: String| RedoError::DoesNotFit {
+    let does_not_apply = |problem: String| RedoError::DoesNotApply {
         group: record.position.group,
         what: problem,
     };
     let changes = record
         .changes()
-        .map_err(|malformed| does_not_fit(malformed.to_string()))?;
+        .map_err(|malformed| does_not_apply(malformed.to_string()))?;
     for change in changes {
         let (number, cells) = match &change {
             Change::Insert { table, row } | Change::Update { table, row } => (*table, row.len()),
@@ -42,13 +42,13 @@ pub(crate) async fn redo(
         let table = record_schema
             .tables
             .get(number)
-            .ok_or_else(|| does_not_fit("it has no such table".to_owned()))?;
+            .ok_or_else(|| does_not_apply("it has no such table".to_owned()))?;
         let expected = match &change {
             Change::Delete { .. } => table.key.len(),
             _ => table.columns.len(),
         };
         if cells != expected {
-            return Err(does_not_fit(format!(
+            return Err(does_not_apply(format!(
                 "table {} has different columns",
                 table.name
             )));
@@ -61,7 +61,7 @@ pub(crate) async fn redo(
             Change::Delete { key, .. } => delete(connection, table, key).await?,
         };
         if changed != 1 {
-            return Err(does_not_fit(format!(
+            return Err(does_not_apply(format!(
                 "a change matches {changed} rows of table {} instead of one",
                 table.name
             )));

@@ -22,7 +22,7 @@ use super::{
     Capture, FileReader, FileStore, FileWriter, Permission, Position, Recovered, Recovery, recover,
 };
 use crate::engine::Snapshot;
-use crate::recovery::backup::{Restore, RestoreInto, Revocations, restore};
+use crate::recovery::backup::{Restore, RestoreTarget, Revocations, restore};
 use crate::recovery::image;
 use crate::schema;
 use crate::sql::embedded::{self, Embedded, RunOn};
@@ -234,7 +234,7 @@ async fn a_journal_leads_through_the_steps_of_the_schema() {
     let recovery = Recovery {
         database: folder.path().join("anew.db"),
         file_stores: vec![drive],
-        permission: Permission::Careful,
+        permission: Permission::LosslessOnly,
     };
     let recovered = recover(recovery).await.unwrap();
     assert_matches!(recovered, Recovered::Restored { groups: 2, .. });
@@ -253,7 +253,7 @@ async fn old_backup(folder: &Path) -> PathBuf {
     backup
 }
 
-fn restore_of(file: PathBuf, into: RestoreInto) -> Restore {
+fn restore_of(file: PathBuf, into: RestoreTarget) -> Restore {
     Restore {
         revocations: Revocations::default(),
         content: std::fs::File::open(&file).unwrap(),
@@ -274,7 +274,7 @@ async fn an_old_backup_becomes_a_database_of_today() {
     let folder = tempfile::tempdir().unwrap();
     let backup = old_backup(folder.path()).await;
     let database = folder.path().join("metadata.db");
-    let into = RestoreInto::Sqlite(database.clone());
+    let into = RestoreTarget::Sqlite(database.clone());
     restore(restore_of(backup, into)).await.unwrap();
     assert_eq!(settings(&database).await, stepped());
 }
@@ -289,7 +289,7 @@ fn an_old_backup_becomes_a_database_of_today_on_postgres() {
         let folder = tempfile::tempdir().unwrap();
         let backup = old_backup(folder.path()).await;
         let url = server.url(&server.database().await, "restore");
-        let into = RestoreInto::Postgres(url.clone());
+        let into = RestoreTarget::Postgres(url.clone());
         restore(restore_of(backup, into)).await.unwrap();
         let mut connection = PgConnection::connect(&url).await.unwrap();
         let found: Vec<Setting> = sqlx::query_as(SETTINGS)

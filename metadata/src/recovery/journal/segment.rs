@@ -120,22 +120,25 @@ impl Segment {
         let read = file.read_at(&mut bytes, 0).map_err(failed)?;
         bytes.truncate(read);
         let mut reader = CellReader(&bytes);
-        let cut = |_| "its header is truncated".to_owned();
-        if reader.take(8).map_err(cut)? != MAGIC {
+        let truncated = |_| "its header is truncated".to_owned();
+        if reader.take(8).map_err(truncated)? != MAGIC {
             return Err("it is not a journal file".to_owned());
         }
-        let version = reader.u16().map_err(cut)?;
+        let version = reader.u16().map_err(truncated)?;
         if version != VERSION {
             return Err(format!(
                 "it has format version {version}, and this program reads up to {VERSION}"
             ));
         }
-        reader.take(6).map_err(cut)?;
-        let cluster = ClusterId::from_bytes(reader.id().map_err(cut)?);
-        let drive = DriveId::from_bytes(reader.id().map_err(cut)?);
-        let id = Uuid::from_bytes(reader.id().map_err(cut)?);
-        let (epoch, term) = (reader.u64().map_err(cut)?, reader.u64().map_err(cut)?);
-        let schema_len = reader.u32().map_err(cut)? as usize;
+        reader.take(6).map_err(truncated)?;
+        let cluster = ClusterId::from_bytes(reader.id().map_err(truncated)?);
+        let drive = DriveId::from_bytes(reader.id().map_err(truncated)?);
+        let id = Uuid::from_bytes(reader.id().map_err(truncated)?);
+        let (epoch, term) = (
+            reader.u64().map_err(truncated)?,
+            reader.u64().map_err(truncated)?,
+        );
+        let schema_len = reader.u32().map_err(truncated)? as usize;
         if schema_len > MAX_SCHEMA_BYTES {
             return Err("its header is damaged".to_owned());
         }
@@ -165,7 +168,7 @@ impl Segment {
     /// Returns all records that pass verification, in order, and the number of damaged pages
     /// between them.
     pub(super) fn scan(&self) -> io::Result<(Vec<RecordPosition>, u64)> {
-        let (mut locations, mut damaged, mut doubtful) = (Vec::new(), 0, 0);
+        let (mut locations, mut damaged, mut unreadable_pages) = (Vec::new(), 0, 0);
         let len = self.file.len_bytes()?;
         let (mut offset, mut written_to) = (self.first, 0);
         while offset < len {
@@ -173,17 +176,17 @@ impl Segment {
                 // Unreadable pages precede this record. They may have been zeros that a concurrent
                 // writer has filled since they were read. The writer is past them now, so read them
                 // again before counting them as damaged.
-                Some(_) if doubtful > 0 && offset > written_to => {
+                Some(_) if unreadable_pages > 0 && offset > written_to => {
                     written_to = offset;
-                    offset -= std::mem::take(&mut doubtful) * PAGE as u64;
+                    offset -= std::mem::take(&mut unreadable_pages) * PAGE as u64;
                 }
                 Some((head, _)) => {
-                    damaged += std::mem::take(&mut doubtful);
+                    damaged += std::mem::take(&mut unreadable_pages);
                     locations.push(RecordPosition { head, offset });
                     offset += head.record_len().next_multiple_of(PAGE as u64);
                 }
                 None => {
-                    doubtful += 1;
+                    unreadable_pages += 1;
                     offset += PAGE as u64;
                 }
             }

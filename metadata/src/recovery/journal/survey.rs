@@ -57,16 +57,16 @@ pub(super) struct Survey {
     /// The newest notice on each drive.
     notices: BTreeMap<DriveId, Notice>,
     /// The epochs and terms that appear in file names, whatever the files contain.
-    named: BTreeSet<(u64, u64)>,
+    named_terms: BTreeSet<(u64, u64)>,
     bases: Vec<Base>,
     /// Every copy of every record, by its mark.
     records: HashMap<Uuid, Vec<RecordLocation>>,
     /// The marks of the records on each drive.
-    on_drive: BTreeMap<DriveId, BTreeSet<Uuid>>,
+    marks_by_drive: BTreeMap<DriveId, BTreeSet<Uuid>>,
     /// Unreadable segments, by drive and file name.
-    unread: Vec<(DriveId, Name)>,
+    unreadable_segments: Vec<(DriveId, Name)>,
     /// The newest readable segment on each drive.
-    newest_read: BTreeMap<DriveId, Name>,
+    newest_readable_segment: BTreeMap<DriveId, Name>,
     /// Messages about the drives and files that could not be read.
     pub(super) read_errors: Vec<String>,
 }
@@ -77,7 +77,7 @@ pub(super) enum Uncertainty {
     /// These drives are missing, and may have a newer state.
     Missing(Vec<DriveId>),
     /// The newest changes may be in unreadable files, of which other drives had copies.
-    Unread {
+    UnreadableFiles {
         /// The unreadable files, each with its drive.
         files: Vec<String>,
         /// Drives that had copies of those files.
@@ -89,7 +89,7 @@ impl Uncertainty {
     /// Returns the drives whose return could resolve the doubt.
     pub(super) fn drives(self) -> Vec<DriveId> {
         match self {
-            Self::Missing(drives) | Self::Unread { others: drives, .. } => drives,
+            Self::Missing(drives) | Self::UnreadableFiles { others: drives, .. } => drives,
         }
     }
 }
@@ -145,7 +145,7 @@ impl Survey {
         let names = file_store.list()?;
         for name in names {
             let parsed = Name::parse(&name);
-            self.named.extend(parsed.map(Name::begun_in));
+            self.named_terms.extend(parsed.map(Name::begun_in));
             let read = match parsed {
                 None => continue,
                 Some(Name::Notice { .. }) => self.read_notice(file_store, &name),
@@ -153,7 +153,7 @@ impl Survey {
                 Some(segment @ Name::Segment { .. }) => {
                     self.read_segment(file_store, &name).map(|()| {
                         let newest = self
-                            .newest_read
+                            .newest_readable_segment
                             .entry(file_store.drive())
                             .or_insert(segment);
                         *newest = segment.max(*newest);
@@ -163,7 +163,8 @@ impl Survey {
             if let Err(problem) = read {
                 let drive = file_store.drive();
                 let records = parsed.filter(|name| matches!(name, Name::Segment { .. }));
-                self.unread.extend(records.map(|name| (drive, name)));
+                self.unreadable_segments
+                    .extend(records.map(|name| (drive, name)));
                 self.read_errors
                     .push(format!("{name} on drive {drive} is unusable: {problem}"));
             }
@@ -236,7 +237,7 @@ impl Survey {
             ));
         }
         let segment = Arc::new(segment);
-        let marks = self.on_drive.entry(file_store.drive()).or_default();
+        let marks = self.marks_by_drive.entry(file_store.drive()).or_default();
         for location in locations {
             let mark = location.head.position.mark;
             marks.insert(mark);
@@ -255,7 +256,7 @@ impl Survey {
 
     /// Returns the epoch in which the journal ended, if the end is the newest event that the drives
     /// record.
-    pub(super) fn ended(&self) -> Option<u64> {
+    pub(super) fn end_epoch(&self) -> Option<u64> {
         let newest = self.newest_notice()?;
         (newest.is_end() && newest.epoch == self.newest().0).then_some(newest.epoch)
     }
@@ -287,9 +288,9 @@ impl Survey {
     /// Returns the newest term of `epoch` in which any file was created. An empty file counts too,
     /// because its name must not be reused.
     pub(super) fn newest_term(&self, epoch: u64) -> u64 {
-        let named = self.named.range((epoch, 0)..=(epoch, u64::MAX));
+        let named_terms = self.named_terms.range((epoch, 0)..=(epoch, u64::MAX));
         let (_, highest_term) = self.newest();
-        named
+        named_terms
             .map(|(_, term)| *term)
             .max()
             .unwrap_or(0)
@@ -299,7 +300,9 @@ impl Survey {
     /// Returns the newest position of any image or record.
     fn newest_end(&self) -> Option<(PositionOrder, Position)> {
         let ends = self.ends();
-        let newest = ends.iter().max_by_key(|(newness, _)| *newness);
+        let newest = ends
+            .iter()
+            .max_by_key(|(position_order, _)| *position_order);
         newest.map(|newest| *longer_history(&ends, newest).unwrap_or(newest))
     }
 
@@ -307,7 +310,9 @@ impl Survey {
     /// [`longer_history`].
     fn has_term_regression(&self) -> bool {
         let ends = self.ends();
-        let newest = ends.iter().max_by_key(|(newness, _)| *newness);
+        let newest = ends
+            .iter()
+            .max_by_key(|(position_order, _)| *position_order);
         newest.is_some_and(|newest| longer_history(&ends, newest).is_some())
     }
 
@@ -337,7 +342,7 @@ impl Survey {
     /// Returns the chain to the newest position that has a complete chain.
     pub(super) fn best_chain(&self) -> Option<Chain> {
         let mut ends = self.ends();
-        ends.sort_by_key(|(newness, _)| std::cmp::Reverse(*newness));
+        ends.sort_by_key(|(position_order, _)| std::cmp::Reverse(*position_order));
         ends.into_iter()
             .find_map(|(_, end)| self.chain_to(end).ok())
     }
@@ -394,9 +399,9 @@ impl Survey {
     }
 
     /// Whether `drive` alone has everything that leads to the group of this mark.
-    pub(super) fn has_all(&self, drive: DriveId, mut mark: Uuid) -> bool {
+    pub(super) fn has_chain_to(&self, drive: DriveId, mut mark: Uuid) -> bool {
         let none = BTreeSet::new();
-        let marks = self.on_drive.get(&drive).unwrap_or(&none);
+        let marks = self.marks_by_drive.get(&drive).unwrap_or(&none);
         loop {
             let is_base =
                 |base: &Base| base.file_store.drive() == drive && base.position.mark == mark;
@@ -434,18 +439,20 @@ impl Survey {
         let end = self.end();
         // A group that is only on drives that were still joining was never acknowledged. A drive
         // that has everything before that group is therefore complete.
-        let has_all = |drive: &DriveId| {
+        let has_chain_to = |drive: &DriveId| {
             end.is_some_and(|end| {
                 let mut marks = iter::once(end.mark).chain(self.before(end.mark));
-                marks.any(|mark| self.has_all(*drive, mark))
+                marks.any(|mark| self.has_chain_to(*drive, mark))
             })
         };
         // If a later term has older groups than an earlier term, the newest notice names the wrong
         // holders. If all holders failed, it names none. In both cases the newest state may be on
         // any drive, so all drives must be present.
         if self.has_term_regression() || newest.holders.is_empty() {
-            let is_complete = |drive: &DriveId| has_all(drive) && self.unread_on(*drive).is_empty();
-            let is_read = |drive: &DriveId| self.unread_on(*drive).is_empty();
+            let is_complete = |drive: &DriveId| {
+                has_chain_to(drive) && self.unreadable_files_on(*drive).is_empty()
+            };
+            let is_read = |drive: &DriveId| self.unreadable_files_on(*drive).is_empty();
             let all_are_read = !newest.holders.is_empty() || self.present.iter().all(is_read);
             if missing.is_empty() && all_are_read && self.present.iter().any(is_complete) {
                 return Ok(());
@@ -455,19 +462,22 @@ impl Survey {
         // A later change of holders would be recorded on `needed` drives. If fewer than that are
         // missing, a present drive would show the change, so there was none. One of the known
         // holders must also be present with all its records.
-        let available: Vec<&DriveId> = newest.holders.iter().filter(|d| has_all(d)).collect();
+        let available: Vec<&DriveId> = newest.holders.iter().filter(|d| has_chain_to(d)).collect();
         let has_complete_holder = available
             .iter()
-            .any(|drive| self.unread_on(**drive).is_empty());
+            .any(|drive| self.unreadable_files_on(**drive).is_empty());
         if missing.len() < newest.needed && has_complete_holder {
             return Ok(());
         }
-        let unread = newest.holders.iter().flat_map(|d| self.unread_on(*d));
-        let files: Vec<String> = unread.collect();
+        let unreadable_segments = newest
+            .holders
+            .iter()
+            .flat_map(|d| self.unreadable_files_on(*d));
+        let files: Vec<String> = unreadable_segments.collect();
         if missing.len() < newest.needed && !files.is_empty() {
             let others = newest.holders.iter();
-            let others = others.filter(|drive| self.unread_on(**drive).is_empty());
-            return Err(Uncertainty::Unread {
+            let others = others.filter(|drive| self.unreadable_files_on(**drive).is_empty());
+            return Err(Uncertainty::UnreadableFiles {
                 files,
                 others: others.copied().collect(),
             });
@@ -477,13 +487,16 @@ impl Survey {
 
     /// Returns the unreadable files on `drive` that may hold its newest records, because no later
     /// segment is readable.
-    fn unread_on(&self, drive: DriveId) -> Vec<String> {
+    fn unreadable_files_on(&self, drive: DriveId) -> Vec<String> {
         if mutant::active(Mutant::IgnoreUnread) {
             return Vec::new();
         }
-        let newest = self.newest_read.get(&drive);
-        let unread = self.unread.iter().filter(|(on, _)| *on == drive);
-        unread
+        let newest = self.newest_readable_segment.get(&drive);
+        let unreadable_segments = self
+            .unreadable_segments
+            .iter()
+            .filter(|(on, _)| *on == drive);
+        unreadable_segments
             .filter(|(_, name)| newest.is_none_or(|newest| name > newest))
             .map(|(_, name)| format!("{name} on drive {drive}"))
             .collect()
@@ -550,7 +563,7 @@ pub(super) fn open_image_with(
     let file = file_store.open(name)?;
     ImageReader::new(Box::new(io::BufReader::with_capacity(
         READ_BYTES,
-        Sequential {
+        SequentialReader {
             file,
             at: 0,
             throttle: throttle.clone(),
@@ -561,13 +574,13 @@ pub(super) fn open_image_with(
 const READ_BYTES: usize = 1 << 20;
 
 /// A sequential reader of a journal file.
-struct Sequential {
+struct SequentialReader {
     file: Box<dyn FileReader>,
     at: u64,
     throttle: CheckThrottle,
 }
 
-impl io::Read for Sequential {
+impl io::Read for SequentialReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let began = Instant::now();
         let count = self.file.read_at(buffer, self.at)?;

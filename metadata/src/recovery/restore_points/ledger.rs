@@ -20,7 +20,7 @@ pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 const RETENTION_MS: u64 = 8 * DAY_MS;
 /// An ended point is remembered this long, so that an older record on a returning drive does not
 /// revive it.
-const REMEMBERED_MS: u64 = 90 * DAY_MS;
+const ENDED_POINT_RETENTION_MS: u64 = 90 * DAY_MS;
 /// Maximum lag of a standby. A database that is further behind counts as an old database.
 const MAX_LAG_MS: u64 = 5 * 60_000;
 /// Two states whose times differ by less than this count as the same state. Each region has its own
@@ -69,7 +69,7 @@ pub(super) struct Break {
 
 /// The information on restore points that was found on some drives.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Evidence {
+pub(crate) struct DriveEvidence {
     pub(super) points: Vec<RestorePoint>,
     /// The point of the last break, if the drives have a state that the database lacks.
     lost: Option<RestorePoint>,
@@ -78,7 +78,7 @@ pub(crate) struct Evidence {
 impl Ledger {
     /// Collects the points recorded on the drives, and derives a point for the last break if the
     /// drives have a newer state than the database had.
-    pub(crate) fn evidence(&self, survey: &Survey) -> Evidence {
+    pub(crate) fn evidence(&self, survey: &Survey) -> DriveEvidence {
         let lost = self.last_break.as_ref().and_then(|at| {
             let (last, taken_ms) = survey.lost_state(at.new_epoch, at.state_ms, &at.heads)?;
             let cause = match at.is_rollback {
@@ -88,14 +88,14 @@ impl Ledger {
             };
             Some(self.new_point(at.seconds, cause, last, taken_ms))
         });
-        Evidence {
+        DriveEvidence {
             points: survey.restore_points(),
             lost,
         }
     }
 
     /// Merges the evidence from the drives and updates the points for the current time.
-    pub(crate) fn update(&mut self, evidence: &Evidence) {
+    pub(crate) fn update(&mut self, evidence: &DriveEvidence) {
         let now_ms = self.now_ms;
         self.points = newest_records(self.points.iter().chain(&evidence.points).copied());
         if let Some(lost) = evidence.lost {
@@ -128,7 +128,7 @@ impl Ledger {
             }
         }
         self.points
-            .retain(|it| it.is_kept(now_ms.saturating_sub(REMEMBERED_MS)));
+            .retain(|it| it.is_kept(now_ms.saturating_sub(ENDED_POINT_RETENTION_MS)));
         self.last_break
             .take_if(|it| !self.is_pending && it.seconds * 1000 + RETENTION_MS < now_ms);
     }
@@ -171,10 +171,10 @@ impl Ledger {
     }
 
     /// Records the operator's choice of the database over all open points, and returns those
-    /// points. `named` must list each open point whose loss may be large.
-    pub(super) fn confirm(&mut self, named: &[String]) -> Result<Vec<RestorePoint>> {
+    /// points. `discarded_names` must list each open point whose loss may be large.
+    pub(super) fn confirm(&mut self, discarded_names: &[String]) -> Result<Vec<RestorePoint>> {
         let open = Vec::from_iter(self.points.iter().copied().filter(|it| it.is_open));
-        if let Some(unknown) = named
+        if let Some(unknown) = discarded_names
             .iter()
             .find(|name| self.points.iter().all(|it| it.name() != **name))
         {
@@ -184,7 +184,7 @@ impl Ledger {
         }
         if let Some(point) = open
             .iter()
-            .find(|it| it.cause.needs_naming() && !named.contains(&it.name()))
+            .find(|it| it.cause.needs_explicit_discard() && !discarded_names.contains(&it.name()))
         {
             return Err(MetadataError::conflict(format!(
                 "{}, and a confirmation discards the objects and changes that only the state of {} has. `holdfast admin \
@@ -196,7 +196,7 @@ impl Ledger {
             )));
         }
         self.is_pending = false;
-        self.update(&Evidence::default());
+        self.update(&DriveEvidence::default());
         Ok(open)
     }
 
@@ -231,8 +231,8 @@ impl Ledger {
     /// has not chosen between it and the lost state. Writes resume if the last break was a
     /// `restore` or `take-over`, because running that command is also a choice.
     pub(super) fn holds_writes(&self) -> bool {
-        let is_unchosen = self.last_break.as_ref().is_some_and(|it| it.is_rollback);
-        is_unchosen
+        let awaits_choice = self.last_break.as_ref().is_some_and(|it| it.is_rollback);
+        awaits_choice
             && self
                 .points
                 .iter()

@@ -22,10 +22,10 @@ use holdfast_metadata_macros::{command, query};
 use holdfast_types::Region;
 use uuid::Uuid;
 
-use super::ledger::{Break, Evidence, Ledger};
+use super::ledger::{Break, DriveEvidence, Ledger};
 use super::{NewEpoch, RestorePoint, Truncation};
 use crate::cleanup::horizon;
-use crate::cluster::marks::commands::{await_reconcile, lock_if, set};
+use crate::cluster::marks::commands::{lock_epoch_if_current, set, set_reconcile_pending};
 use crate::engine::apply::json;
 use crate::error::Result;
 use crate::recovery::row_journal::{RegionJournal, state};
@@ -99,7 +99,7 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
 /// recorded a later step of the change of epoch. Only for PostgreSQL.
 #[command]
 pub async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
-    if !lock_if(tx, new.epoch, new.claim).await? {
+    if !lock_epoch_if_current(tx, new.epoch, new.claim).await? {
         return Ok(());
     }
     let mut ledger = lock(tx).await?;
@@ -126,7 +126,7 @@ pub(crate) async fn note_truncation(tx: &mut Tx<'_>, truncation: Truncation) -> 
     let mut ledger = lock(tx).await?;
     let is_new = ledger.add_truncation(&truncation);
     if is_new {
-        await_reconcile(tx).await?;
+        set_reconcile_pending(tx).await?;
         write(tx, &ledger).await?;
     }
     Ok(is_new)
@@ -143,7 +143,7 @@ pub(crate) async fn note_lost_rows(tx: &mut Tx<'_>, region: Region) -> Result<()
     if let Some(head) = journal.and_then(|it| it.head())
         && ledger.add_drill(head)
     {
-        await_reconcile(tx).await?;
+        set_reconcile_pending(tx).await?;
         write(tx, &ledger).await?;
     }
     Ok(())
@@ -164,7 +164,7 @@ pub(crate) async fn note_incomplete(
 }
 
 /// Updates the points from what was found on the drives, and returns them.
-pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<RestorePoint>> {
+pub(crate) async fn update(tx: &mut Tx<'_>, evidence: DriveEvidence) -> Result<Vec<RestorePoint>> {
     let mut ledger = lock(tx).await?;
     ledger.update(&evidence);
     write(tx, &ledger).await?;
@@ -172,21 +172,21 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<Re
 }
 
 /// Records that the operator continues with the database as it is, so that deletion can resume.
-/// `named` are the points whose loss the operator explicitly accepts. Returns the points that were
+/// `discarded_names` are the points whose loss the operator explicitly accepts. Returns the points that were
 /// open, or `None` if the database was not waiting for a confirmation.
 ///
 /// # Errors
-/// `Conflict` if `named` has an unknown point, or lacks an open one whose loss may be large.
+/// `Conflict` if `discarded_names` has an unknown point, or lacks an open one whose loss may be large.
 #[command]
 pub async fn confirm_discarding(
     tx: &mut Tx<'_>,
-    named: &[String],
+    discarded_names: &[String],
 ) -> Result<Option<Vec<RestorePoint>>> {
     if horizon::reconcile_pending(tx).await?.is_none() {
         return Ok(None);
     }
     let mut ledger = lock(tx).await?;
-    let discarded = ledger.confirm(named)?;
+    let discarded = ledger.confirm(discarded_names)?;
     tx.execute(
         "DELETE FROM meta WHERE name = 'reconcile_pending' OR (name = $1 AND value = $2)",
         values![ASYNCHRONOUS_ROW, PROMOTED],
@@ -220,7 +220,7 @@ pub async fn release_restore_point(tx: &mut Tx<'_>, name: &str) -> Result<Restor
     let mut ledger = lock(tx).await?;
     // A process of an older release may have taken the operator's confirmation without updating the
     // ledger. Close the points that were left open that way.
-    ledger.update(&Evidence::default());
+    ledger.update(&DriveEvidence::default());
     let point = ledger.release(name)?;
     write(tx, &ledger).await.map(|()| point)
 }

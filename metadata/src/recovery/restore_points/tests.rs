@@ -1,7 +1,7 @@
 use holdfast_types::DriveId;
 use uuid::Uuid;
 
-use super::ledger::{Break, DAY_MS, Evidence, Ledger};
+use super::ledger::{Break, DAY_MS, DriveEvidence, Ledger};
 use super::{Cause, RestorePoint, Truncation};
 use crate::recovery::row_journal::{FileName, SegmentId, Survey};
 
@@ -122,7 +122,7 @@ fn the_newer_record_wins_on_either_side() {
         .push((DriveId::generate(), older.points[0]));
     assert_eq!(compared(Ledger::default(), &survey).kept().len(), 1);
     assert_eq!(compared(newer.clone(), &survey).kept(), []);
-    let mut evidence = Evidence::default();
+    let mut evidence = DriveEvidence::default();
     evidence.points = newer.points;
     older.update(&evidence);
     assert_eq!(older.kept(), []);
@@ -140,7 +140,7 @@ fn only_the_restore_of_a_point_closes_it() {
         let restore = ledger.last_break.as_mut().unwrap();
         (restore.is_rollback, restore.state_ms) = (false, state_ms);
         restore.seconds += 60;
-        ledger.update(&Evidence::default());
+        ledger.update(&DriveEvidence::default());
         assert_eq!(
             (ledger.kept()[0].is_open, ledger.holds_writes()),
             (is_open, false)

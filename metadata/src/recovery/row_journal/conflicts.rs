@@ -40,9 +40,9 @@ const UNIQUE_INDEXES: &[UniqueIndex] = &[
 
 /// Number of hashes (32 MiB) that are sorted before they are inserted, so that the inserts pass
 /// through the temporary file in order.
-const BATCH: usize = 4 << 20;
+const HASH_BATCH: usize = 4 << 20;
 /// Maximum number of conflicts that get a message of their own. The others are only counted.
-const MAX_NAMED: usize = 100;
+const MAX_MESSAGES: usize = 100;
 
 /// Resolves all conflicts, and returns messages about the rows that were removed or changed.
 pub(super) fn resolve(staging: &Connection, header: &Header) -> Result<Vec<String>, JournalError> {
@@ -57,8 +57,8 @@ pub(super) fn resolve(staging: &Connection, header: &Header) -> Result<Vec<Strin
             rows.resolve(header.taken_ms, &mut messages)?;
         }
     }
-    if messages.len() > MAX_NAMED {
-        let more = messages.split_off(MAX_NAMED).len();
+    if messages.len() > MAX_MESSAGES {
+        let more = messages.split_off(MAX_MESSAGES).len();
         messages.push(format!("and {more} more conflicting rows"));
     }
     Ok(messages)
@@ -77,21 +77,26 @@ impl StagedTable<'_> {
     /// Goes through the candidates from newest to oldest. A row that conflicts with a newer one
     /// becomes a noncurrent version if possible, and is otherwise removed.
     fn resolve(&self, taken_ms: u64, messages: &mut Vec<String>) -> Result<(), JournalError> {
-        let mut taken: HashSet<Vec<u8>> = HashSet::new();
+        let mut used_keys: HashSet<Vec<u8>> = HashSet::new();
         for (_, _, key, row) in self.conflict_candidates()?.into_iter().rev() {
-            let fits = |row: &Vec<Cell>| !self.index_keys(row).iter().any(|it| taken.contains(it));
+            let fits =
+                |row: &Vec<Cell>| !self.index_keys(row).iter().any(|it| used_keys.contains(it));
             if fits(&row) {
-                taken.extend(self.index_keys(&row));
+                used_keys.extend(self.index_keys(&row));
                 continue;
             }
-            let kept = self.as_noncurrent(&row, taken_ms).filter(fits);
-            taken.extend(kept.iter().flat_map(|it| self.index_keys(it)));
+            let noncurrent_row = self.as_noncurrent(&row, taken_ms).filter(fits);
+            used_keys.extend(noncurrent_row.iter().flat_map(|it| self.index_keys(it)));
             let sql = "UPDATE entries SET cells = ?3 WHERE place = ?1 AND key = ?2";
             self.staging.execute(
                 sql,
-                (self.table_index, key, kept.as_deref().map(encode_cells)),
+                (
+                    self.table_index,
+                    key,
+                    noncurrent_row.as_deref().map(encode_cells),
+                ),
             )?;
-            let outcome = if kept.is_some() {
+            let outcome = if noncurrent_row.is_some() {
                 "made noncurrent"
             } else {
                 "left out"
@@ -129,7 +134,7 @@ impl StagedTable<'_> {
         };
         self.scan(&mut |row| {
             batch.extend(hashes(&row));
-            if batch.len() < BATCH {
+            if batch.len() < HASH_BATCH {
                 Ok(())
             } else {
                 flush(&mut batch)

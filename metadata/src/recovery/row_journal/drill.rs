@@ -12,13 +12,13 @@ use holdfast_macros::boxed;
 use holdfast_types::{DriveId, JournalStore};
 
 use super::catalog::{Catalog, decode_record, table_of};
-use super::file::{Trailer, WALKED};
+use super::file::{Trailer, WALK_CHANGE_NUMBER};
 use super::replay::ChainReader;
 use super::segment::query_raw;
 use super::staging::{Change, blocking};
 use super::{JournalError, RegionJournal, Survey};
 use crate::Metadata;
-use crate::recovery::drill::{Cursor, DrillError, Replayed, Source};
+use crate::recovery::drill::{Cursor, DrillError, ReplayedChange, Source};
 use crate::recovery::image::{Cell, Schema};
 
 pub(crate) struct PostgresSource {
@@ -149,7 +149,7 @@ impl Source for PostgresSource {
         Ok(true)
     }
 
-    async fn replay(&mut self) -> Result<Option<Vec<Replayed>>, DrillError> {
+    async fn replay(&mut self) -> Result<Option<Vec<ReplayedChange>>, DrillError> {
         let (survey, reader, trailer) = self.replay.as_mut().expect("it has caught up");
         let trailer = Arc::clone(trailer);
         let Some((name, file)) = reader.next(&*self.store, survey).await else {
@@ -160,8 +160,8 @@ impl Source for PostgresSource {
         };
         // If an undecodable entry matters, it shows up as a difference.
         let (changes, _) = blocking(move || trailer.changes(&name, &file)).await?;
-        let replayed = |change: Change| Replayed {
-            is_recent: change.stamp > self.start.stamp && change.number != WALKED,
+        let replayed = |change: Change| ReplayedChange {
+            is_recent: change.stamp > self.start.stamp && change.number != WALK_CHANGE_NUMBER,
             must_exist: None,
             change,
         };

@@ -24,7 +24,7 @@ const DELETE: u8 = 2;
 const TRAILER: u8 = 3;
 /// The change number given to rows that a walk has read. It is higher than all real ones, because
 /// such a row already includes every change in its segment.
-pub(crate) const WALKED: u64 = u64::MAX >> 1;
+pub(crate) const WALK_CHANGE_NUMBER: u64 = u64::MAX >> 1;
 
 /// Identifies a segment. Later segments compare as greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -54,15 +54,15 @@ impl Run {
         for name in survey.files.keys().filter(|it| it.is_last) {
             *children.entry(name.parent).or_default() += 1;
         }
-        let mut kept: HashSet<u64> = survey.files.keys().map(|it| it.base).collect();
-        kept.extend(pinned.iter().map(|it| it.stamp));
+        let mut unmergeable_stamps: HashSet<u64> = survey.files.keys().map(|it| it.base).collect();
+        unmergeable_stamps.extend(pinned.iter().map(|it| it.stamp));
         let window = |name: &FileName| name.taken_ms / WINDOW_MS;
         let may_merge = |name: &FileName| {
             name.is_last
                 && name.part == 0
                 && name.base > 0
                 && window(name) < before_ms / WINDOW_MS
-                && !kept.contains(&name.segment.stamp)
+                && !unmergeable_stamps.contains(&name.segment.stamp)
         };
         let mut chain = survey.chain(head);
         chain.reverse();

@@ -57,18 +57,18 @@ pub async fn rebuild(
     loop {
         let plan = survey.plan(until_ms)?;
         match merge(store, &survey, &plan, staging, &progress).await? {
-            Merged::All(rows) => {
+            MergeOutcome::All(rows) => {
                 blocking(move || rows.write_image(image, &progress)).await?;
                 return Ok(plan);
             }
             // Mark the file as lost. The next plan then uses another region's chain, or reports the
             // gap.
-            Merged::Unreadable(name) if plan.files.contains(&name) => {
+            MergeOutcome::Unreadable(name) if plan.files.contains(&name) => {
                 drop(survey.files.insert(name, Vec::new()))
             }
             // The unreadable file is not in the plan: a worker has combined planned files into it
             // during this rebuild. Mark one of the files that it replaced as lost.
-            Merged::Unreadable(name) => {
+            MergeOutcome::Unreadable(name) => {
                 let replaced = plan.files.iter().find(|it| it.segment <= name.segment);
                 survey
                     .files
@@ -78,8 +78,8 @@ pub async fn rebuild(
     }
 }
 
-enum Merged {
-    All(Box<Rows>),
+enum MergeOutcome {
+    All(Box<StagedRows>),
     Unreadable(FileName),
 }
 
@@ -90,14 +90,14 @@ async fn merge(
     plan: &Plan,
     staging: &Path,
     progress: &RebuildProgress,
-) -> Result<Merged, JournalError> {
+) -> Result<MergeOutcome, JournalError> {
     let newest = *plan.files.first().ok_or(JournalError::Incomplete)?;
     let Some(file) = survey.read(store, newest).await else {
-        return Ok(Merged::Unreadable(newest));
+        return Ok(MergeOutcome::Unreadable(newest));
     };
     let path = staging.to_owned();
     let mut rows = blocking(move || {
-        Ok(Box::new(Rows {
+        Ok(Box::new(StagedRows {
             trailer: Trailer::read(&file)?,
             staging: staging::create(Some(&path))?,
             malformed: 0,
@@ -110,22 +110,22 @@ async fn merge(
     progress.files[1].store(total as u64, Relaxed);
     while let Some((name, file)) = reader.next(store, survey).await {
         let Some(file) = file else {
-            return Ok(Merged::Unreadable(name));
+            return Ok(MergeOutcome::Unreadable(name));
         };
         rows = blocking(move || rows.add(&name, &file).map(|()| rows)).await?;
         progress.files[0].store(total.saturating_sub(reader.files_left()) as u64, Relaxed);
     }
-    Ok(Merged::All(rows))
+    Ok(MergeOutcome::All(rows))
 }
 
 /// The newest entry of each key so far.
-struct Rows {
+struct StagedRows {
     staging: Connection,
     trailer: Trailer,
     malformed: u64,
 }
 
-impl Rows {
+impl StagedRows {
     fn add(&mut self, name: &FileName, file: &[u8]) -> Result<(), JournalError> {
         let (changes, malformed) = self.trailer.changes(name, file)?;
         self.malformed += malformed;

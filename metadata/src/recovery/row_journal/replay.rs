@@ -23,9 +23,9 @@ pub(crate) struct ChainReader {
     /// The remaining files, with the next one last.
     names: Vec<FileName>,
     /// Prefetched contents of the next files.
-    ahead: VecDeque<Option<Bytes>>,
+    prefetched: VecDeque<Option<Bytes>>,
     /// Replaces the caller's survey after a file was missing.
-    listed_again: Option<Survey>,
+    newer_survey: Option<Survey>,
 }
 
 impl ChainReader {
@@ -33,8 +33,8 @@ impl ChainReader {
     pub(crate) const fn new(names: Vec<FileName>) -> Self {
         Self {
             names,
-            ahead: VecDeque::new(),
-            listed_again: None,
+            prefetched: VecDeque::new(),
+            newer_survey: None,
         }
     }
 
@@ -50,13 +50,13 @@ impl ChainReader {
     ) -> Option<(FileName, Option<Bytes>)> {
         loop {
             let head = self.names.first()?.segment;
-            if self.ahead.is_empty() {
-                let listed = self.listed_again.as_ref().unwrap_or(survey);
+            if self.prefetched.is_empty() {
+                let listed = self.newer_survey.as_ref().unwrap_or(survey);
                 let next = self.names.iter().rev().take(READ_AHEAD);
                 let reads = Vec::from_iter(next.map(|it| listed.read(store, *it)));
-                self.ahead = join_all(reads).await.into();
+                self.prefetched = join_all(reads).await.into();
             }
-            let (name, file) = (self.names.pop()?, self.ahead.pop_front()?);
+            let (name, file) = (self.names.pop()?, self.prefetched.pop_front()?);
             if file.is_some() {
                 return Some((name, file));
             }
@@ -70,7 +70,7 @@ impl ChainReader {
             }
             chain.retain(|it| it.segment >= name.segment);
             *self = Self {
-                listed_again: Some(listed),
+                newer_survey: Some(listed),
                 ..Self::new(chain)
             };
         }

@@ -19,7 +19,7 @@ use sqlx::PgConnection;
 use uuid::Uuid;
 
 use super::catalog::{Catalog, decode_record, key_of, table_of};
-use super::file::{Entry, Trailer, WALKED, encode_cells};
+use super::file::{Entry, Trailer, WALK_CHANGE_NUMBER, encode_cells};
 use super::state::{self, BeginChain, MAX_LAG_ROWS, Snapshot, Walk, server_run};
 use super::{Confirmation, FileName, JournalError, RegionJournal, SegmentId, Survey, truncation};
 use crate::Metadata;
@@ -114,7 +114,7 @@ impl SegmentWriter {
                 catalog,
                 sink: &mut *sink,
                 name,
-                before: None,
+                end_change_number: None,
                 entries: Vec::new(),
                 stored_bytes: 0,
             };
@@ -159,12 +159,12 @@ impl SegmentWriter {
         let Some((mut end, last)) = own.and_then(|it| Some((it.head()?, it))) else {
             return Ok(());
         };
-        let mut traces = truncation::since(&mut reader, &last.snapshot).await?;
-        let Some(trace) = traces.pop_first() else {
+        let mut truncations = truncation::since(&mut reader, &last.snapshot).await?;
+        let Some(truncation_row) = truncations.pop_first() else {
             return Ok(());
         };
         if let Some(catalog) = self.catalog.as_ref().filter(|_| last.is_current) {
-            snapshot_info.taken_ms = trace
+            snapshot_info.taken_ms = truncation_row
                 .began_ms
                 .max(last.stamp + 1)
                 .min(snapshot_info.taken_ms);
@@ -174,7 +174,7 @@ impl SegmentWriter {
                 catalog,
                 sink,
                 name,
-                before: Some(trace.change_number),
+                end_change_number: Some(truncation_row.change_number),
                 entries: Vec::new(),
                 stored_bytes: 0,
             };
@@ -186,7 +186,10 @@ impl SegmentWriter {
         } else {
             drop(reader);
         }
-        Ok(self.metadata.note_truncation(trace.after(end)).await?)
+        Ok(self
+            .metadata
+            .note_truncation(truncation_row.after(end))
+            .await?)
     }
 
     /// Handles the case that `journal_regions` was truncated too. Only the drives then record where
@@ -198,12 +201,14 @@ impl SegmentWriter {
     ) -> Result<(), JournalError> {
         // Use the last truncation. Earlier ones may still be in the queue, because an offline
         // region has not read them.
-        let mut traces = truncation::since(&mut reader, &Snapshot::empty()).await?;
+        let mut truncations = truncation::since(&mut reader, &Snapshot::empty()).await?;
         drop(reader);
-        if let Some(trace) = traces.pop_last()
+        if let Some(truncation_row) = truncations.pop_last()
             && let Some(end) = sink.survey().await.last_state()
         {
-            self.metadata.note_truncation(trace.after(end)).await?;
+            self.metadata
+                .note_truncation(truncation_row.after(end))
+                .await?;
         }
         Ok(())
     }
@@ -324,7 +329,7 @@ struct Segment<'a> {
     /// If set, the change number of a TRUNCATE before which the segment must end. Only transactions
     /// whose change numbers are all lower are included. None of them depends on an excluded
     /// transaction.
-    before: Option<u64>,
+    end_change_number: Option<u64>,
     entries: Vec<u8>,
     stored_bytes: u64,
 }
@@ -390,7 +395,7 @@ impl Segment<'_> {
             WHERE transaction_id = ANY (CAST($1 AS BIGINT[])) AND (transaction_id, change_number) > ($2, $3) ORDER BY 1, 2 LIMIT $6) \
             UNION ALL (SELECT transaction_id, change_number, table_name, old_row, new_row FROM journal_queue \
             WHERE (transaction_id, change_number) > ($4, $5) ORDER BY 1, 2 LIMIT $6) ORDER BY 1, 2 LIMIT $6" }; }
-        let sql = match self.before {
+        let sql = match self.end_change_number {
             None => page!(),
             Some(_) => concat!(
                 "SELECT *, (SELECT MAX(change_number) FROM journal_queue WHERE transaction_id = page.transaction_id) FROM (",
@@ -412,8 +417,8 @@ impl Segment<'_> {
                 .await?;
             for row in &rows {
                 after = (row.number(0)?, row.number(1)?);
-                if let Some(before) = self.before
-                    && row.number(5)? >= before
+                if let Some(end_change_number) = self.end_change_number
+                    && row.number(5)? >= end_change_number
                 {
                     continue;
                 }
@@ -473,7 +478,7 @@ impl Segment<'_> {
             for (table, record) in &rows {
                 // The row is as of this snapshot, so it sorts after all its changes in this
                 // segment.
-                self.add(table, WALKED, false, &decode_record(record)?);
+                self.add(table, WALK_CHANGE_NUMBER, false, &decode_record(record)?);
                 self.store_if_full().await?;
             }
             let Some((table, record)) = rows.get(limit - 1) else {

@@ -195,7 +195,7 @@ impl RegionJournal {
 
     /// Returns the oldest segment to keep. Earlier segments are obsolete, because two walks have
     /// finished since.
-    pub const fn kept_from(&self) -> SegmentId {
+    pub const fn oldest_retained_segment(&self) -> SegmentId {
         self.progress.previous_walk
     }
 }
@@ -346,9 +346,10 @@ impl Apply for Confirmation {
 /// ends the chain of any region that is far behind. That region would otherwise fill the queue to
 /// the limit at which the triggers drop rows, which ends the chains of all regions.
 pub(crate) async fn trim_queue(tx: &mut Tx<'_>, floor: u64) -> Result<bool> {
-    let give_up = "UPDATE journal_regions SET source = '' WHERE source <> '' \
+    let end_lagging_chains = "UPDATE journal_regions SET source = '' WHERE source <> '' \
                    AND change_number < (SELECT last_value FROM journal_numbers) - $1";
-    tx.execute(give_up, values![MAX_LAG_ROWS]).await?;
+    tx.execute(end_lagging_chains, values![MAX_LAG_ROWS])
+        .await?;
     let sql = concat!(
         "WITH readers AS (SELECT next_transaction, running FROM journal_regions WHERE source = ",
         source!(),

@@ -19,7 +19,7 @@ use super::{FileName, JournalError, SegmentId};
 use crate::recovery::restore_points::{RestorePoint, newest_records};
 
 /// Number of drives that are listed concurrently.
-const AT_ONCE: usize = 16;
+const CONCURRENT_LISTINGS: usize = 16;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The journal files of some drives.
@@ -65,7 +65,9 @@ impl Survey {
     pub async fn take(store: &dyn JournalStore, drives: Vec<DriveId>) -> Self {
         let mut survey = Self::default();
         let list = |drive: DriveId| async move { (drive, store.list(drive).await) };
-        let mut lists = stream::iter(drives).map(list).buffer_unordered(AT_ONCE);
+        let mut lists = stream::iter(drives)
+            .map(list)
+            .buffer_unordered(CONCURRENT_LISTINGS);
         while let Some((drive, names)) = lists.next().await {
             match names {
                 Ok(names) => {

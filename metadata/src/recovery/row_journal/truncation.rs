@@ -51,7 +51,7 @@ pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeS
         FROM (SELECT transaction_id, change_number, table_name, began_ms, old_row IS NULL AND new_row IS NULL AS is_blank, \
         row_number() OVER (ORDER BY transaction_id, change_number) AS place FROM journal_queue \
         WHERE (transaction_id, change_number) > ($1, $2) ORDER BY 1, 2 LIMIT $6) AS page WHERE is_blank OR place = $6";
-    let (mut next, mut traces) = (Some((0_u64, 0_u64)), BTreeSet::new());
+    let (mut next, mut truncations) = (Some((0_u64, 0_u64)), BTreeSet::new());
     while let Some(after) = next.take() {
         let values = values![
             after.0,
@@ -65,7 +65,7 @@ pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeS
         let rows = bounds.keep(reader.tx().fetch(sql, values).as_mut()).await?;
         for row in rows {
             if row.truth(5)? {
-                traces.insert(TruncationRow {
+                truncations.insert(TruncationRow {
                     change_number: row.number(1)?,
                     table: row.text(2)?,
                     began_ms: row.number(3)?,
@@ -76,7 +76,7 @@ pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeS
             }
         }
     }
-    Ok(traces)
+    Ok(truncations)
 }
 
 /// Fails if a table was truncated since the snapshot. Such a table looks empty even to an older

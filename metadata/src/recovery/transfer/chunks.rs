@@ -11,7 +11,7 @@ use crate::handle::ImageStream;
 use crate::recovery::image::ImageError;
 
 /// The task that produces the image.
-pub(super) struct Chunks(JoinHandle<Result<(), ImageError>>);
+pub(super) struct ImageProducer(JoinHandle<Result<(), ImageError>>);
 
 /// A blocking reader of the image's bytes.
 pub(super) struct ChunkReader {
@@ -19,7 +19,7 @@ pub(super) struct ChunkReader {
     rest: Bytes,
 }
 
-impl Chunks {
+impl ImageProducer {
     pub(super) fn of(image: ImageStream) -> (Self, ChunkReader) {
         let reader = ChunkReader {
             chunks: image.chunks,

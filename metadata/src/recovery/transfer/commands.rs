@@ -25,7 +25,7 @@ pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
 
 /// Turns a copy into the store's own database. Returns whether it was a copy.
 #[command]
-pub async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
+pub async fn activate_copy(tx: &mut Tx<'_>) -> Result<bool> {
     let found = tx
         .execute("DELETE FROM meta WHERE name = $1", values![COPY])
         .await?;
@@ -35,7 +35,7 @@ pub async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
 /// Assigns all drives of a store to a storage node. `settings` are the store's settings that
 /// change with this step.
 #[command]
-pub async fn hand_to_node(
+pub async fn assign_drives_to_node(
     tx: &mut Tx<'_>,
     node: StorageNode,
     drives: Vec<Drive>,

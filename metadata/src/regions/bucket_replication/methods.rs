@@ -87,7 +87,7 @@ impl Metadata {
         if is_waived {
             // Gateways cache bucket settings. Wait until those caches have expired, because a PUT
             // with the old settings would still wait for the region, and fail.
-            self.outlast_cached_contexts().await;
+            self.wait_for_cached_contexts().await;
         }
         Ok(())
     }

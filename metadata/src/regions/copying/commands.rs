@@ -59,11 +59,11 @@ impl BeginCopies {
         batch: &Batch<'_>,
         outcomes: &mut [BeginOutcome],
     ) -> Result<()> {
-        let (mut needless, mut retried, mut reserved) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut unneeded, mut retried, mut reserved) = (Vec::new(), Vec::new(), Vec::new());
         let mut by_generation = BTreeMap::<u32, Vec<BlobId>>::new();
         for (blob, found) in &batch.blobs {
             if !found.is_missing {
-                needless.push(*blob);
+                unneeded.push(*blob);
                 continue;
             }
             let (copy, mut targets) = (&self.0[found.at], BTreeSet::new());
@@ -95,12 +95,12 @@ impl BeginCopies {
             outcomes[found.at] = BeginOutcome::Generation(Generation(generation));
         }
         let region = batch.region.as_str();
-        let (ended, reserved) = (blob_list(&needless)?, list(reserved)?);
+        let (blob_ids, reserved) = (blob_list(&unneeded)?, list(reserved)?);
         let begun = by_generation
             .iter()
             .map(|(generation, blobs)| Ok((*generation, blob_list(blobs)?)));
         let begun = begun.collect::<Result<Vec<_>>>()?;
-        let mut writes = batch.end_pending(tx, &needless, &ended);
+        let mut writes = batch.end_pending(tx, &unneeded, &blob_ids);
         for blob in retried {
             // Let the fragments of earlier attempts be deleted now, instead of when their
             // reservations expire.
@@ -158,7 +158,7 @@ impl SettleCopies {
         outcomes: &mut [SwitchOutcome],
     ) -> Result<()> {
         let region = batch.region.as_str();
-        let (mut settled, mut taken, mut placed) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut settled, mut used_reservations, mut placed) = (Vec::new(), Vec::new(), Vec::new());
         let mut unwritten = Vec::<(FragmentId, u32)>::new();
         for (blob, found) in &batch.blobs {
             let SettleCopy { to, debts, .. } = &self.0[found.at];
@@ -179,7 +179,7 @@ impl SettleCopies {
                 continue;
             }
             let (id, layout) = (hex::encode(blob.as_bytes()), to.layout.to_string());
-            taken.extend(
+            used_reservations.extend(
                 written().map(|(index, drive)| (drive, id.clone(), region, generation.0, index.0)),
             );
             placed.push((
@@ -196,20 +196,24 @@ impl SettleCopies {
                 ));
             }
             settled.push(*blob);
-            outcomes[found.at] = SwitchOutcome::Made;
+            outcomes[found.at] = SwitchOutcome::Applied;
         }
         let unwritten = debts::rows_to_insert(
             unwritten
                 .iter()
                 .map(|it| (&it.0, it.1, DebtKind::Unwritten)),
         )?;
-        let (ended, taken, placed) = (blob_list(&settled)?, list(taken)?, list(placed)?);
+        let (blob_ids, used_reservations, placed) = (
+            blob_list(&settled)?,
+            list(used_reservations)?,
+            list(placed)?,
+        );
         let mut writes = vec![
-            attempts::TAKE_RESERVED.with(tx, values![&taken]),
+            attempts::TAKE_RESERVED.with(tx, values![&used_reservations]),
             attempts::INSERT_PLACEMENTS.with(tx, values![&placed, region]),
-            attempts::CLEAR_LOST.with(tx, values![&ended]),
+            attempts::CLEAR_LOST.with(tx, values![&blob_ids]),
         ];
-        writes.extend(batch.end_pending(tx, &settled, &ended));
+        writes.extend(batch.end_pending(tx, &settled, &blob_ids));
         writes.push(debts::INSERT_ALL.with(tx, values![&unwritten, tx.now_ms()]));
         write(tx, &writes).await
     }
@@ -230,5 +234,5 @@ fn by_region<'c>(
 /// Runs the writes. Avoids [`Tx::execute_all`], which would prepare a new statement for each batch
 /// size at the cost of a round trip.
 async fn write(tx: &mut Tx<'_>, writes: &[Statement<'_>]) -> Result<()> {
-    tx.fetch_in_turn(writes).await.map(drop)
+    tx.run_sequentially(writes).await.map(drop)
 }

@@ -27,13 +27,14 @@ impl Metadata {
     #[boxed]
     pub async fn copy_queues(&self) -> Result<Vec<CopyQueueId>> {
         let floor = self.time_floors().owed_copies;
-        let (lists, first_ms) = run_query!(self.reader, queries::lists(&self.inner.region, floor))?;
+        let (queues, first_ms) =
+            run_query!(self.reader, queries::queues(&self.inner.region, floor))?;
         self.inner
             .floors
             .lock()
             .times
             .advance_copies(floor, first_ms);
-        Ok(lists)
+        Ok(queues)
     }
 
     /// Returns up to `limit` pending copies for each requested page of a queue. Takes one round
@@ -63,7 +64,10 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<QueuedCopy>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
-        let page = run_query!(self.reader, queries::for_next_point(region, bucket, limit))?;
+        let page = run_query!(
+            self.reader,
+            queries::pending_for_safe_point(region, bucket, limit)
+        )?;
         self.unpack_queued_copies(page).await
     }
 

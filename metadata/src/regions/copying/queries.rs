@@ -85,7 +85,7 @@ macro_rules! pending_copy_rows {
 /// Returns the queues that have rows at or after `floor`. Also returns the time of the oldest row,
 /// or the current time if there is none, so that the caller can raise the floor. The floor does not
 /// apply to the priority `Awaited`, so that priority is left out of this time.
-pub(crate) async fn lists(
+pub(crate) async fn queues(
     tx: &mut Tx<'_>,
     region: &Region,
     floor: u64,
@@ -119,18 +119,18 @@ pub(crate) async fn lists(
             ") SELECT * FROM lists WHERE first_ms IS NOT NULL"
         ),
     };
-    let (mut lists, mut first_ms) = (Vec::new(), tx.now_ms());
+    let (mut queues, mut first_ms) = (Vec::new(), tx.now_ms());
     for row in tx.fetch(sql, values![region.as_str(), floor]).await? {
         let Some(since_ms) = row.optional_number(2)? else {
             continue;
         };
         let priority = CopyPriority::ALL[row.small::<usize>(1)?];
-        lists.push((BucketId(row.signed(0)?), priority));
+        queues.push((BucketId(row.signed(0)?), priority));
         if priority != CopyPriority::Awaited {
             first_ms = first_ms.min(since_ms);
         }
     }
-    Ok((lists, first_ms))
+    Ok((queues, first_ms))
 }
 
 /// Reads up to `limit` blobs of each page in one round trip, and the owners of shared blobs in a
@@ -149,7 +149,7 @@ pub(crate) async fn pages(
 
 /// Returns up to `limit` pending blobs of the objects that a bucket's next safe point waits for,
 /// oldest first.
-pub(crate) async fn for_next_point(
+pub(crate) async fn pending_for_safe_point(
     tx: &mut Tx<'_>,
     region: &Region,
     bucket: BucketId,
@@ -157,7 +157,7 @@ pub(crate) async fn for_next_point(
 ) -> Result<Vec<PackedQueuedCopy>> {
     // `|| ''` and `+ 0` keep the planner from using the queue's index, with which it would read the
     // bucket's whole backlog.
-    static OWED: ListSql = ListSql::new(
+    static PENDING_COPIES: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
         pending_copy_rows!(
             "$3",
@@ -178,7 +178,7 @@ pub(crate) async fn for_next_point(
     };
     let uids = awaited.objects.iter();
     let uids = list(uids.map(|it| [hex::encode(it.uid.as_bytes())]))?;
-    let page = OWED.with(
+    let page = PENDING_COPIES.with(
         tx,
         values![
             &uids,
@@ -197,7 +197,7 @@ async fn read_pages(
     region: &Region,
     pages: Vec<(BucketId, Statement<'_>)>,
 ) -> Result<Vec<Vec<PackedQueuedCopy>>> {
-    let (mut reads, mut lists) = (Reads::new(), Vec::with_capacity(pages.len()));
+    let (mut reads, mut queues) = (Reads::new(), Vec::with_capacity(pages.len()));
     for (id, page) in pages {
         let sql = concat!(
             "SELECT buckets.replication, policies.detail, ",
@@ -206,11 +206,11 @@ async fn read_pages(
                    LEFT JOIN policies ON policies.name = buckets.policy WHERE buckets.bucket_id = $1"
         );
         let bucket = reads.add(Statement::new(sql, values![id.0.abs(), region.as_str()]));
-        lists.push((id, bucket, reads.add(page)));
+        queues.push((id, bucket, reads.add(page)));
     }
     let mut rows = tx.fetch_batch(&reads).await?;
     let mut shared = BTreeSet::new();
-    let mut pages: Vec<Vec<PackedQueuedCopy>> = lists
+    let mut pages: Vec<Vec<PackedQueuedCopy>> = queues
         .into_iter()
         .map(|(id, bucket, page)| {
             let is_named = rows.row(bucket).is_some_and(|row| names(&row, region));

@@ -89,25 +89,29 @@ impl Policies {
         }
     }
 
-    fn named(&self, name: &str) -> Option<&Policy> {
+    fn find_by_name(&self, name: &str) -> Option<&Policy> {
         self.0.iter().find(|policy| policy.name == name)
     }
 
     /// Returns the policy that determines how an object is stored: its storage class's, or else its
     /// bucket's.
-    pub(crate) fn storing(&self, bucket: &Bucket, attributes: &Attributes) -> Option<&Policy> {
-        self.named(&class_of(attributes))
-            .or_else(|| self.named(&bucket.policy))
+    pub(crate) fn storage_policy(
+        &self,
+        bucket: &Bucket,
+        attributes: &Attributes,
+    ) -> Option<&Policy> {
+        self.find_by_name(&class_of(attributes))
+            .or_else(|| self.find_by_name(&bucket.policy))
     }
 
     /// Returns the regions that any policy names.
     pub(crate) fn regions(&self) -> BTreeSet<&Region> {
-        let named = self.0.iter().flat_map(|policy| &policy.regions);
-        named.map(|it| &it.region).collect()
+        let find_by_name = self.0.iter().flat_map(|policy| &policy.regions);
+        find_by_name.map(|it| &it.region).collect()
     }
 
     /// Returns the policies that name `region`.
-    pub(crate) fn naming(&self, region: &Region) -> impl Iterator<Item = &Policy> {
+    pub(crate) fn with_region(&self, region: &Region) -> impl Iterator<Item = &Policy> {
         self.0.iter().filter(move |policy| policy.names(region))
     }
 
@@ -115,7 +119,11 @@ impl Policies {
     /// region.
     pub(crate) fn replicates(&self, bucket: &Bucket, classes: &[String], region: &Region) -> bool {
         let names = classes.iter().chain([&bucket.policy]);
-        may_copy_to(names.filter_map(|name| self.named(name)), bucket, region)
+        may_copy_to(
+            names.filter_map(|name| self.find_by_name(name)),
+            bucket,
+            region,
+        )
     }
 
     /// Whether `region` is a destination of a stored object.
@@ -138,9 +146,9 @@ impl Policies {
     /// Returns an object's destinations under the policies of its storage class and its bucket. The
     /// class's policy, if any, determines how it is stored.
     pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> CopyPlan {
-        let of_class = self.named(&class_of(object.attributes));
-        let of_bucket = self.named(&bucket.policy);
-        let stored_by = self.storing(bucket, object.attributes);
+        let of_class = self.find_by_name(&class_of(object.attributes));
+        let of_bucket = self.find_by_name(&bucket.policy);
+        let stored_by = self.storage_policy(bucket, object.attributes);
         let to = destinations(of_class.into_iter().chain(of_bucket), bucket, object);
         let class = of_class.filter(|class| to.iter().any(|it| class.names(&it.region)));
         CopyPlan {
@@ -287,7 +295,7 @@ pub(crate) async fn queue_all(
         writes.extend(copy_plan.stored(bytes, priority, tx.now_ms()));
     }
     if !writes.is_empty() {
-        tx.fetch_in_turn(&writes).await?;
+        tx.run_sequentially(&writes).await?;
     }
     Ok(())
 }
@@ -327,7 +335,7 @@ pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<
 
 /// Selects a row if a version can't share its bytes with the bucket `to`. See
 /// [`Bucket::shares_with`].
-pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v> {
+pub(crate) fn sharing_conflict<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v> {
     Statement::new(
         "SELECT 1 FROM buckets AS source JOIN buckets AS target ON target.name = $2 \
          WHERE source.bucket_id = COALESCE((SELECT bucket_id FROM versions WHERE uid = $1), \
@@ -341,9 +349,10 @@ pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v>
 /// Deletes the pending copies of a list of dead blobs. The caller must have recorded the objectives
 /// that they missed.
 pub(crate) fn cancel_for_dead_blobs<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Statement<'v>; 3] {
-    static OWED: ListSql = ListSql::new(BLOB, "DELETE FROM owed_copies WHERE blob_id {IN_LIST}");
+    static DELETE_PENDING: ListSql =
+        ListSql::new(BLOB, "DELETE FROM owed_copies WHERE blob_id {IN_LIST}");
     static LOST: ListSql = ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");
-    [&OWED, &LOST, &demand::table::END_DEAD].map(|sql| sql.with(tx, values![blobs]))
+    [&DELETE_PENDING, &LOST, &demand::table::END_DEAD].map(|sql| sql.with(tx, values![blobs]))
 }
 
 /// Gives the age and deadline of an old version's pending copies to the next version of its key.
@@ -436,7 +445,7 @@ pub(crate) async fn cancel_if_unneeded(
     blob: &BlobId,
     region: &Region,
 ) -> Result<()> {
-    let needless = Statement::new(
+    let delete_unneeded = Statement::new(
         concat!(
             "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (",
             has_full_copy!("$1", "$2"),
@@ -450,8 +459,8 @@ pub(crate) async fn cancel_if_unneeded(
     );
     let mut writes = Writes::new();
     writes.push(objectives::record_missed(blob, tx.now_ms()));
-    let needless = writes.add(needless);
-    if tx.execute_batch(&writes).await?.take(needless) == 0 {
+    let delete_unneeded = writes.add(delete_unneeded);
+    if tx.execute_batch(&writes).await?.take(delete_unneeded) == 0 {
         cancel_unwanted_between(tx, region, blob, blob).await?;
     }
     Ok(())

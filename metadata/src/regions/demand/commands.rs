@@ -43,7 +43,7 @@ pub async fn report_blob_reads(tx: &mut Tx<'_>, reports: Vec<ReadReport>) -> Res
             values![region, &report.policy, report.made_ms, reads.as_slice()],
         ));
     }
-    tx.fetch_in_turn(&writes).await
+    tx.run_sequentially(&writes).await
 }
 
 /// Removes and returns up to `limit` reports, the oldest first.
@@ -107,7 +107,7 @@ impl Apply for RecordReads {
         for (blob, read_ms) in &self.read_ms {
             writes.push(table::record_read(blob, &self.region, *read_ms));
         }
-        tx.fetch_in_turn(&writes).await
+        tx.run_sequentially(&writes).await
     }
 }
 
@@ -148,7 +148,7 @@ impl Apply for QueueCopies {
             }
         }
         writes.push(totals.write(region, policy));
-        tx.fetch_in_turn(&writes).await
+        tx.run_sequentially(&writes).await
     }
 }
 
@@ -205,9 +205,9 @@ impl Apply for DropCopies {
         }
         strays::record_all(tx, &fragments).await?;
         writes.push(totals.write(region, policy));
-        tx.fetch_in_turn(&writes).await?;
+        tx.run_sequentially(&writes).await?;
         for blob in damaged {
-            debts::forget_stale(tx, blob, region).await?;
+            debts::delete_stale(tx, blob, region).await?;
         }
         Ok(totals.dropped)
     }

@@ -60,7 +60,7 @@ pub(crate) async fn review_fallback(tx: &mut Tx<'_>, due: DueFallback) -> Result
     if let Some(keep_reason) = fallbacks::keep_reason(tx, uid).await? {
         return fallbacks::postpone(tx, uid, keep_reason, *replaced_ms).await;
     }
-    fallbacks::pass_on_age(tx, uid).await?;
+    fallbacks::transfer_backlog_age(tx, uid).await?;
     let is_kept = kept::keep_fallback(tx, uid).await?;
     let deleted = tx
         .execute("DELETE FROM fallbacks WHERE uid = $1", values![uid])

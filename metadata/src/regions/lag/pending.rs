@@ -64,8 +64,8 @@ pub(super) async fn all(tx: &mut Tx<'_>, max_rows: u64) -> Result<Vec<Pending>> 
             }
         }
     }
-    let is_cut = all.iter().flat_map(|it| it.queues).any(|it| it.is_estimate);
-    if is_cut && tx.dialect() == Dialect::Postgres {
+    let has_estimates = all.iter().flat_map(|it| it.queues).any(|it| it.is_estimate);
+    if has_estimates && tx.dialect() == Dialect::Postgres {
         estimate(tx, max_rows, &mut all).await?;
     }
     Ok(all)

@@ -171,11 +171,15 @@ pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<Pi
     progress.bytes += objects.iter().map(|it| it.size).sum::<u64>();
 
     let policies = Policies::fetch(tx).await?;
-    let is_sent = objects
+    let is_replicated = objects
         .iter()
         .map(|it| (it.uid, policies.selects(bucket, it, &job.region)));
-    let is_sent = BTreeMap::from_iter(is_sent);
-    let uids = list(is_sent.keys().map(|uid| [hex::encode(uid.as_bytes())]))?;
+    let is_replicated = BTreeMap::from_iter(is_replicated);
+    let uids = list(
+        is_replicated
+            .keys()
+            .map(|uid| [hex::encode(uid.as_bytes())]),
+    )?;
     let mut blobs = BTreeMap::new();
     for row in tx
         .fetch(
@@ -185,12 +189,12 @@ pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<Pi
         .await?
     {
         // A damaged full copy needs no copy on demand either. The pin waits for its repair.
-        let is_sent = is_sent[&row.uuid(0)?] || row.truth(3)?;
-        blobs.insert(row.blob(1)?, (row.number(2)?, is_sent));
+        let is_replicated = is_replicated[&row.uuid(0)?] || row.truth(3)?;
+        blobs.insert(row.blob(1)?, (row.number(2)?, is_replicated));
     }
-    for (len, is_sent) in blobs.values() {
+    for (len, is_replicated) in blobs.values() {
         progress.unchecked_bytes += len;
-        progress.needed_bytes += if *is_sent { 0 } else { *len };
+        progress.needed_bytes += if *is_replicated { 0 } else { *len };
     }
     progress.missing_bytes = progress.unchecked_bytes;
     let blobs = Vec::from_iter(blobs.into_keys());
@@ -269,7 +273,7 @@ pub async fn pin_window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
         )
         .await?;
     let (mut step, mut absent) = (job.step(job.progress.clone()), Vec::new());
-    let (progress, mut has_gap, mut behind_gap_bytes) = (&mut step.job.progress, false, 0);
+    let (progress, mut has_gap, mut present_after_gap_bytes) = (&mut step.job.progress, false, 0);
     for row in &rows {
         let (blob, len, state) = (row.blob(0)?, row.number(1)?, row.number(2)?);
         match state {
@@ -287,14 +291,16 @@ pub async fn pin_window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
             progress.after = Some(blob);
         }
         match state {
-            PRESENT if has_gap => behind_gap_bytes += len,
+            PRESENT if has_gap => present_after_gap_bytes += len,
             GONE | PRESENT => {
                 progress.unchecked_bytes = progress.unchecked_bytes.saturating_sub(len)
             }
             _ => {}
         }
     }
-    progress.missing_bytes = progress.unchecked_bytes.saturating_sub(behind_gap_bytes);
+    progress.missing_bytes = progress
+        .unchecked_bytes
+        .saturating_sub(present_after_gap_bytes);
     progress.has_changed |= !step.unused.is_empty();
     let has_more = !has_gap && rows.len() == WINDOW;
     progress.state = match (has_gap || has_more, progress.has_lost) {
@@ -391,7 +397,7 @@ impl Apply for PinStep {
             UNPIN.with(tx, values![&unused, &job.id]),
             MARK_RELEASED.with(tx, values![&unused, region, RELEASED_MS]),
         ];
-        tx.fetch_in_turn(&writes).await?;
+        tx.run_sequentially(&writes).await?;
         Ok(Some(PinJob {
             stored,
             ..job.clone()
@@ -447,5 +453,5 @@ pub async fn end_pin(tx: &mut Tx<'_>, job: PinJob) -> Result<bool> {
             values![&job.id],
         ));
     }
-    tx.fetch_in_turn(&writes).await.map(|()| has_more)
+    tx.run_sequentially(&writes).await.map(|()| has_more)
 }

@@ -56,7 +56,7 @@ pub async fn audit_size_up_to(tx: &mut Tx<'_>, limit: u64) -> Result<AuditSize> 
     let row = row.ok_or_else(|| MetadataError::Corrupt("no sizes".to_owned()))?;
     let (versions, blobs, bytes) = (row.number(0)?, row.number(1)?, row.number(2)?);
     // Counters can be wrong, even negative, in a store that needs an audit.
-    let raised = |counted: u64, is_cut: bool, column| match is_cut {
+    let raised = |counted: u64, hit_limit: bool, column| match hit_limit {
         true => Ok::<_, MetadataError>(counted.max(row.signed(column)?.try_into().unwrap_or(0))),
         false => Ok(counted),
     };
@@ -168,7 +168,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         Some(last) => Some((last, row.number(14)?)),
         None => None,
     };
-    let last_modified_ms = row.number_as_it_is(8)?;
+    let last_modified_ms = row.number_lossy(8)?;
     let oldest = match row.optional_small::<u64>(28)? {
         Some(number) => Some((number, row.number(29)?)),
         None => None,
@@ -194,14 +194,14 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
             sequence,
         },
         bucket: named,
-        version_id: row.text_as_it_is(3)?,
+        version_id: row.text_lossy(3)?,
         is_current: row.truth(4)?,
         is_marker: row.truth(5)?,
-        size: row.number_as_it_is(6)?,
-        etag: row.text_as_it_is(7)?,
+        size: row.number_lossy(6)?,
+        etag: row.text_lossy(7)?,
         last_modified_ms,
         parts: row.optional_small(9)?,
-        attributes: row.text_as_it_is(10)?,
+        attributes: row.text_lossy(10)?,
         is_altered: false,
         head,
         has_newer: row.number(15)? > sequence,
@@ -230,7 +230,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
             .parts
             .map(|parts| u32::try_from(parts).unwrap_or(u32::MAX)),
     };
-    let is_altered = !columns.agree_with(&audit.attributes);
+    let is_altered = !columns.matches_checksum(&audit.attributes);
     Ok(VersionAudit {
         is_altered,
         ..audit
@@ -246,7 +246,7 @@ impl BlobAudit {
             len: 0,
             is_referenced: false,
             is_garbage: false,
-            is_denied: false,
+            has_aborted_outcome: false,
             is_elsewhere: false,
             is_lost: false,
             placements: Vec::new(),
@@ -307,7 +307,7 @@ pub(crate) async fn blobs(
             len: row.number(2)?,
             is_referenced: row.truth(3)?,
             is_garbage: row.truth(4)?,
-            is_denied: row.truth(5)?,
+            has_aborted_outcome: row.truth(5)?,
             is_elsewhere: row.truth(6)?,
             is_lost: row.truth(7)?,
             ..BlobAudit::orphan(row.blob(0)?)
@@ -401,7 +401,7 @@ pub(crate) async fn found(
         state,
         placed: placed.map(|it| named(tx.drives(), it)),
         is_stray: strays::is_recorded_stray(tx, number, fragment).await?,
-        is_owed_there: debts::intended_drive(tx, fragment).await? == Some(number) && number != 0,
+        is_debt_target: debts::intended_drive(tx, fragment).await? == Some(number) && number != 0,
     })
 }
 

@@ -10,7 +10,7 @@ impl Metadata {
     /// Classifies a fragment that was found on a drive where no placement is known to expect it. A
     /// fragment that is not needed is recorded as a stray.
     #[boxed]
-    pub async fn note_found(&self, note: ClassifyFragment) -> Result<FragmentClass> {
+    pub async fn record_found_fragment(&self, note: ClassifyFragment) -> Result<FragmentClass> {
         self.number_drives([Some(note.found.drive), note.seen_on].into_iter())
             .await?;
         self.run(note).await

@@ -9,7 +9,7 @@ use super::table;
 use crate::cluster::lease::Fence;
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_query};
-use crate::repair::move_tasks::table::{ClaimTask, CollectTasks, PostTasks, Poster, ReportTask};
+use crate::repair::move_tasks::table::{ClaimTask, CollectTasks, PostTasks, ReportTask, TaskOwner};
 use crate::repair::move_tasks::{COPY_WORKER, ClaimedTask, CollectedTasks};
 
 /// Shared tasks.
@@ -18,10 +18,10 @@ impl Metadata {
         format!("{}/{COPY_WORKER}", self.inner.region)
     }
 
-    fn poster(&self, worker: &'static str) -> Result<Poster> {
+    fn task_owner(&self, worker: &'static str) -> Result<TaskOwner> {
         let (fence, generation) =
             (self.fence.as_ref().zip(self.term()?)).ok_or(MetadataError::NotFound("lease"))?;
-        Ok(Poster {
+        Ok(TaskOwner {
             queue: match worker {
                 COPY_WORKER => self.copy_queue(),
                 _ => self.inner.region.to_string(),
@@ -38,7 +38,7 @@ impl Metadata {
     /// # Errors `LeaseLost`; `NotFound` if this handle does not run under a lease.
     #[boxed]
     pub async fn post_tasks(&self, worker: &'static str, tasks: Vec<String>) -> Result<Vec<u64>> {
-        self.run(PostTasks(self.poster(worker)?, tasks)).await
+        self.run(PostTasks(self.task_owner(worker)?, tasks)).await
     }
 
     /// Collects the finished tasks of `worker`. Also takes back the oldest unclaimed task, and the
@@ -49,7 +49,7 @@ impl Metadata {
     /// As [`Metadata::post_tasks`].
     #[boxed]
     pub async fn collect_tasks(&self, worker: &'static str) -> Result<CollectedTasks> {
-        self.run(CollectTasks(self.poster(worker)?, None)).await
+        self.run(CollectTasks(self.task_owner(worker)?, None)).await
     }
 
     /// Like `collect_tasks`, for [`COPY_WORKER`]. Takes back the unclaimed tasks up to the number
@@ -59,7 +59,7 @@ impl Metadata {
     /// As [`Metadata::post_tasks`].
     #[boxed]
     pub async fn collect_copy_tasks(&self, last: u64) -> Result<CollectedTasks> {
-        self.run(CollectTasks(self.poster(COPY_WORKER)?, Some(last)))
+        self.run(CollectTasks(self.task_owner(COPY_WORKER)?, Some(last)))
             .await
     }
 
@@ -76,7 +76,7 @@ impl Metadata {
     }
 
     async fn claim_from(&self, queue: &str) -> Result<Option<ClaimedTask>> {
-        if !run_query!(self.reader, table::any_waiting(queue))? {
+        if !run_query!(self.reader, table::has_claimable(queue))? {
             return Ok(None);
         }
         let claimed = self.run(ClaimTask(queue.to_owned())).await?;

@@ -18,7 +18,7 @@ use crate::repair::move_tasks::{CLAIM_MS, CollectedTasks};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
 /// The owner of some tasks: a region's worker, during one generation of its lease.
-pub(crate) struct Poster {
+pub(crate) struct TaskOwner {
     pub(crate) queue: String,
     pub(crate) worker: &'static str,
     pub(crate) lease: String,
@@ -26,7 +26,7 @@ pub(crate) struct Poster {
 }
 
 /// Posts tasks and returns their numbers, in order.
-pub(crate) struct PostTasks(pub(crate) Poster, pub(crate) Vec<String>);
+pub(crate) struct PostTasks(pub(crate) TaskOwner, pub(crate) Vec<String>);
 
 static POST: ListSql = ListSql::new(
     &[Column::Number("place"), Column::Text("jobs")],
@@ -41,17 +41,17 @@ impl Apply for PostTasks {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<u64>> {
-        let (poster, tasks) = (&self.0, list(self.1.iter().enumerate())?);
+        let (task_owner, tasks) = (&self.0, list(self.1.iter().enumerate())?);
         let sql = POST.text(tx.dialect());
         let rows = tx
             .fetch(
                 sql,
                 values![
                     &tasks,
-                    &poster.queue,
-                    poster.worker,
-                    &poster.lease,
-                    poster.generation
+                    &task_owner.queue,
+                    task_owner.worker,
+                    &task_owner.lease,
+                    task_owner.generation
                 ],
             )
             .await?;
@@ -65,7 +65,7 @@ impl Apply for PostTasks {
 /// Removes the poster's tasks that are finished or whose claim has expired, and all tasks of
 /// earlier lease generations. Also removes its unclaimed tasks up to the given number or, without a
 /// number, the oldest unclaimed task.
-pub(crate) struct CollectTasks(pub(crate) Poster, pub(crate) Option<u64>);
+pub(crate) struct CollectTasks(pub(crate) TaskOwner, pub(crate) Option<u64>);
 
 macro_rules! collect {
     ($locking:literal) => {
@@ -88,7 +88,7 @@ impl Apply for CollectTasks {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<CollectedTasks> {
-        let (poster, now_ms) = (&self.0, tx.now_ms());
+        let (task_owner, now_ms) = (&self.0, tx.now_ms());
         let sql = tx
             .dialect()
             .pick(collect!(""), collect!(" FOR UPDATE SKIP LOCKED"));
@@ -99,9 +99,9 @@ impl Apply for CollectTasks {
             .fetch(
                 sql,
                 values![
-                    &poster.lease,
-                    poster.generation,
-                    poster.worker,
+                    &task_owner.lease,
+                    task_owner.generation,
+                    task_owner.worker,
                     now_ms,
                     latest_ms,
                     self.1
@@ -119,7 +119,7 @@ impl Apply for CollectTasks {
         let left = tx
             .fetch(
                 sql,
-                values![&poster.lease, poster.generation, poster.worker],
+                values![&task_owner.lease, task_owner.generation, task_owner.worker],
             )
             .await?;
         for row in left {
@@ -144,7 +144,7 @@ macro_rules! next_task {
 }
 
 /// Whether a task could be claimed.
-pub(crate) async fn any_waiting(tx: &mut Tx<'_>, queue: &str) -> Result<bool> {
+pub(crate) async fn has_claimable(tx: &mut Tx<'_>, queue: &str) -> Result<bool> {
     tx.exists(next_task!(), values![queue]).await
 }
 

@@ -50,14 +50,14 @@ macro_rules! skip_scan {
 
 /// The lowest key after the entry of `page.name`: after its whole folder if the key has a
 /// delimiter, and otherwise directly after the key.
-macro_rules! behind_on_sqlite {
+macro_rules! after_entry_on_sqlite {
     () => {
         "CAST(CASE WHEN instr(substr(page.name, $3), $4) > 0 \
          THEN substr(page.name, 1, $3 + instr(substr(page.name, $3), $4) - 2) || $5 ELSE page.name || x'00' END AS BLOB)"
     };
 }
 
-macro_rules! behind_on_postgres {
+macro_rules! after_entry_on_postgres {
     () => {
         "CASE WHEN position($4 IN substr(page.name, CAST($3 AS INTEGER))) > 0 \
          THEN substr(page.name, 1, CAST($3 AS INTEGER) + position($4 IN substr(page.name, CAST($3 AS INTEGER))) - 2) || $5 \
@@ -111,12 +111,12 @@ pub(crate) async fn candidates(
         return Ok(None);
     };
     let visible = tx.dialect().pick(
-        skip_scan!(visible_on_sqlite, behind_on_sqlite),
-        skip_scan!(visible_on_postgres, behind_on_postgres),
+        skip_scan!(visible_on_sqlite, after_entry_on_sqlite),
+        skip_scan!(visible_on_postgres, after_entry_on_postgres),
     );
     let past = tx.dialect().pick(
-        skip_scan!(in_history, behind_on_sqlite),
-        skip_scan!(in_history, behind_on_postgres),
+        skip_scan!(in_history, after_entry_on_sqlite),
+        skip_scan!(in_history, after_entry_on_postgres),
     );
     let (mut reads, mut scans, rest) = (Reads::new(), Vec::new(), scan.prefix.len() + 1);
     for (bucket, cut) in view.layers() {

@@ -14,7 +14,7 @@ use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::base_denies::{BaseDenies, set_base_denies};
 use crate::snapshots::forks::{self, CreateFork, Inherit, OBJECTS_AT_ONCE, end_fork};
-use crate::snapshots::kept::CheckKept;
+use crate::snapshots::kept::CheckKeptVersions;
 use crate::snapshots::prune::{self, Prune};
 use crate::snapshots::restore;
 use crate::snapshots::review::{self, Review, Work, update_flags};
@@ -176,7 +176,7 @@ impl Metadata {
                 self.await_writers(&[bucket]).await?;
                 self.run(Prune { bucket, cuts }).await?;
             }
-            Work::CheckKept => self.run(CheckKept(bucket)).await?,
+            Work::CheckKeptVersions => self.run(CheckKeptVersions(bucket)).await?,
             Work::Restore => match run_query!(self.snapshot, restore::plan(bucket))? {
                 Some(step) => self.run(step).await?,
                 None => return Ok(false),

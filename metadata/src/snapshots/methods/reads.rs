@@ -94,10 +94,10 @@ impl Metadata {
         query: &ListQuery,
     ) -> Result<ListPage> {
         let mut page = Listing::new(query);
-        page.may_be_short = true;
+        page.may_end_early = true;
         let page = self.read_page(bucket, point, query, page).await?;
         if page.ends_early() {
-            self.store_rest(bucket, point, query, &page);
+            self.finish_page_in_background(bucket, point, query, &page);
         }
         Ok(ListPage {
             truncated: page.is_truncated || page.ends_early(),
@@ -139,20 +139,20 @@ impl Metadata {
 
     /// Completes a short page in the background, so that later listings find its ranges stored. A
     /// process does this for one page at a time, and skips the others.
-    fn store_rest(
+    fn finish_page_in_background(
         &self,
         bucket: &Bucket,
         point: Option<&Point>,
         query: &ListQuery,
         page: &Listing,
     ) {
-        let guard = Arc::clone(&self.inner.storing_ranges).try_lock_owned();
+        let guard = Arc::clone(&self.inner.range_store_lock).try_lock_owned();
         let (Ok(guard), None) = (guard, &self.replica) else {
             return;
         };
         let (metadata, mut page) = (self.without_assumption(), page.clone());
         let (bucket, point, query) = (bucket.clone(), point.cloned(), query.clone());
-        page.may_be_short = false;
+        page.may_end_early = false;
         tokio::spawn(async move {
             let _guard = guard;
             if let Err(error) = metadata

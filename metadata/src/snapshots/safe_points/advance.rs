@@ -206,7 +206,7 @@ impl CheckStep {
 
 /// Selects the objects that the region lacks. Objects lost with a region will never arrive, so they
 /// don't block a point.
-static LACKING: ListSql = ListSql::new(
+static MISSING_OBJECTS: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(
         "SELECT uid FROM listed WHERE (SELECT 1 WHERE ",
@@ -283,16 +283,17 @@ pub(crate) async fn check(
             copies::next_objects(tx, step.cut, since, &at, OBJECTS_AT_ONCE).await?;
         // A fork's inherited objects are replicated by its base.
         objects.retain(|it| it.bucket == id && policies.selects(&bucket, it, region));
-        let lacking = copies::selected_by(tx, &LACKING, region, objects).await?;
-        if let Some(first) = lacking
+        let missing_objects = copies::selected_by(tx, &MISSING_OBJECTS, region, objects).await?;
+        if let Some(first) = missing_objects
             .first()
             .filter(|_| !mutant::active(Mutant::SnapshotCompleteWhenQueued))
         {
             let waits_for = Some(first.key.clone());
             step.after = Some(Progress { at, waits_for });
-            let hopeless = copies::selected_by(tx, &UNRECOVERABLE, region, lacking.clone()).await?;
-            step.is_abandoned = !hopeless.is_empty();
-            step.unqueued = copies::selected_by(tx, &UNQUEUED, region, lacking).await?;
+            let unrecoverable =
+                copies::selected_by(tx, &UNRECOVERABLE, region, missing_objects.clone()).await?;
+            step.is_abandoned = !unrecoverable.is_empty();
+            step.unqueued = copies::selected_by(tx, &UNQUEUED, region, missing_objects).await?;
             return Ok(Some(step));
         }
         match next {

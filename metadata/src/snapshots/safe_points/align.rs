@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use holdfast_macros::boxed;
 use holdfast_types::Region;
 
-use super::Reach;
+use super::RegionAvailability;
 use crate::buckets;
 use crate::buckets::commands::bucket_columns;
 use crate::engine::apply::{Apply, json};
@@ -30,22 +30,22 @@ use crate::sql::{Tx, values};
 type Selections = BTreeMap<Region, String>;
 
 /// Returns the rows that a bucket should have, given its `existing` rows.
-fn wanted(
+fn wanted_selections(
     bucket: &Bucket,
     classes: &[String],
     policies: &Policies,
-    reach: &Reach,
+    reach: &RegionAvailability,
     existing: &Selections,
 ) -> Result<Selections> {
-    let mut wanted = Selections::new();
+    let mut wanted_selections = Selections::new();
     if bucket.replication.has_no_safe_points
         || bucket.mode.is_importing()
         || bucket.mode.is_deleting()
     {
-        return Ok(wanted);
+        return Ok(wanted_selections);
     }
     if !reach.offline.is_empty() {
-        wanted.extend(
+        wanted_selections.extend(
             existing
                 .keys()
                 .map(|region| (region.clone(), String::new())),
@@ -61,33 +61,45 @@ fn wanted(
             let rules = Vec::from_iter(rules.map(|it| (&it.filter, it.from_ms)));
             // Include the filters of all policies that name the region, because an object can
             // choose any policy as its storage class.
-            let filters = policies.naming(region).map(|it| (&it.name, &it.filters));
+            let filters = policies
+                .with_region(region)
+                .map(|it| (&it.name, &it.filters));
             let filters = BTreeMap::from_iter(filters);
             let selection = match filters.get(&bucket.policy) {
                 Some(own) if own.is_empty() => json(&"all")?,
                 _ => json(&(&bucket.policy, filters, rules))?,
             };
-            wanted.insert(region.clone(), selection);
+            wanted_selections.insert(region.clone(), selection);
         }
     }
-    Ok(wanted)
+    Ok(wanted_selections)
 }
 
-async fn stored(tx: &mut Tx<'_>, first: i64, last: i64) -> Result<BTreeMap<BucketId, Selections>> {
+async fn stored_selections(
+    tx: &mut Tx<'_>,
+    first: i64,
+    last: i64,
+) -> Result<BTreeMap<BucketId, Selections>> {
     let sql =
         "SELECT bucket_id, region, selection FROM safe_points WHERE bucket_id BETWEEN $1 AND $2";
-    let mut stored = BTreeMap::<_, Selections>::new();
+    let mut stored_selections = BTreeMap::<_, Selections>::new();
     for row in tx.fetch(sql, values![first, last]).await? {
-        let of_bucket = stored.entry(BucketId(row.signed(0)?)).or_default();
+        let of_bucket = stored_selections
+            .entry(BucketId(row.signed(0)?))
+            .or_default();
         of_bucket.insert(region(&row, 1)?, row.text(2)?);
     }
-    Ok(stored)
+    Ok(stored_selections)
 }
 
 /// Returns a command for each bucket whose rows need to change.
-pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<AlignSafePoints>> {
+pub(crate) async fn plan(
+    tx: &mut Tx<'_>,
+    reach: &RegionAvailability,
+) -> Result<Vec<AlignSafePoints>> {
     let (policies, mut classes) = (Policies::fetch(tx).await?, classes::all(tx).await?);
-    let (mut stored, mut commands) = (stored(tx, 0, i64::MAX).await?, Vec::new());
+    let (mut stored_selections, mut commands) =
+        (stored_selections(tx, 0, i64::MAX).await?, Vec::new());
     let sql = concat!(
         "SELECT ",
         bucket_columns!(),
@@ -100,9 +112,9 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<AlignSafe
         .iter()
         .flat_map(buckets::commands::read)
     {
-        let existing = stored.remove(&bucket.id).unwrap_or_default();
+        let existing = stored_selections.remove(&bucket.id).unwrap_or_default();
         let classes = classes.remove(&bucket.id).unwrap_or_default();
-        if wanted(&bucket, &classes, &policies, reach, &existing)? != existing {
+        if wanted_selections(&bucket, &classes, &policies, reach, &existing)? != existing {
             commands.push(AlignSafePoints {
                 bucket: bucket.id,
                 starts_history: !bucket.mode.has_history(),
@@ -118,7 +130,7 @@ pub(crate) struct AlignSafePoints {
     bucket: BucketId,
     /// Whether the command turns history on. Only then does it block the bucket's writes.
     starts_history: bool,
-    reach: Reach,
+    reach: RegionAvailability,
 }
 
 #[boxed]
@@ -135,7 +147,7 @@ impl Apply for AlignSafePoints {
             return Ok(());
         };
         HistoryRow::lock(tx, id).await?;
-        let existing = stored(tx, id.0, id.0)
+        let existing = stored_selections(tx, id.0, id.0)
             .await?
             .remove(&id)
             .unwrap_or_default();
@@ -143,15 +155,19 @@ impl Apply for AlignSafePoints {
             Policies::fetch(tx).await?,
             classes::of_bucket(tx, id).await?,
         );
-        let wanted = wanted(&bucket, &classes, &policies, &self.reach, &existing)?;
-        if self.starts_history && !wanted.is_empty() {
-            histories::switch_on(tx, &bucket.name).await?;
+        let wanted_selections =
+            wanted_selections(&bucket, &classes, &policies, &self.reach, &existing)?;
+        if self.starts_history && !wanted_selections.is_empty() {
+            histories::enable_history(tx, &bucket.name).await?;
         }
-        for region in existing.keys().filter(|it| !wanted.contains_key(it)) {
+        for region in existing
+            .keys()
+            .filter(|it| !wanted_selections.contains_key(it))
+        {
             let sql = "DELETE FROM safe_points WHERE bucket_id = $1 AND region = $2";
             tx.execute(sql, values![id.0, region.as_str()]).await?;
         }
-        for (region, selection) in &wanted {
+        for (region, selection) in &wanted_selections {
             tx.execute(
                 "INSERT INTO safe_points (bucket_id, region, selection, as_of_ms, is_outdated, begun_ms) \
                  VALUES ($1, $2, $3, 0, 0, 0) ON CONFLICT (bucket_id, region) DO UPDATE SET selection = $3, \

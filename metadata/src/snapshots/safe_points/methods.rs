@@ -9,10 +9,10 @@ use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::safe_points::advance::{self, BeginPoints};
-use crate::snapshots::safe_points::recover::{self, name_loss_point};
+use crate::snapshots::safe_points::recover::{self, save_loss_snapshot};
 use crate::snapshots::safe_points::{self, align};
 use crate::snapshots::{
-    Arrival, DiffCursor, LaterProtection, Reach, Recovered, Recovery, SafePoint,
+    Arrival, DiffCursor, LaterProtection, Recovered, Recovery, RegionAvailability, SafePoint,
 };
 
 /// Buckets whose points are added or removed in one step.
@@ -35,13 +35,13 @@ impl Metadata {
     /// # Errors
     /// If the database fails.
     #[boxed]
-    pub async fn align_safe_points(&self, reach: &Reach) -> Result<bool> {
+    pub async fn align_safe_points(&self, reach: &RegionAvailability) -> Result<bool> {
         let commands = run_query!(self.snapshot, align::plan(reach))?;
-        let was_right = commands.is_empty();
+        let was_aligned = commands.is_empty();
         for command in commands.into_iter().take(ALIGNED_AT_ONCE) {
             self.run(command).await?;
         }
-        Ok(was_right)
+        Ok(was_aligned)
     }
 
     /// Takes a new cut of each of these buckets, as the candidate for its next safe point.
@@ -79,7 +79,7 @@ impl Metadata {
     /// # Errors
     /// If the database fails. It may be repeated.
     #[boxed]
-    pub async fn keep_loss_points(&self, region: &Region) -> Result<()> {
+    pub async fn save_loss_snapshots(&self, region: &Region) -> Result<()> {
         let since_ms = self.forgetting_since_ms(region).await?.unwrap_or(0);
         if !run_query!(self.reader, recover::is_new_loss(region, since_ms))? {
             return Ok(());
@@ -87,7 +87,7 @@ impl Metadata {
         self.put_setting(recover::LAST_LOSS, &self.now_ms().to_string())
             .await?;
         for (bucket, survivor) in run_query!(self.reader, recover::points_at_risk(region))? {
-            run_command!(self, name_loss_point(bucket, survivor))?;
+            run_command!(self, save_loss_snapshot(bucket, survivor))?;
         }
         Ok(())
     }

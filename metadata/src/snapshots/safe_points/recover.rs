@@ -37,7 +37,7 @@ use crate::regions::{MAX_LOST_COUNTED, fallbacks};
 use crate::snapshots::cuts::{self, Cut};
 use crate::snapshots::histories::HistoryRow;
 use crate::snapshots::last_state;
-use crate::snapshots::restore::{Restrictions, copy_back};
+use crate::snapshots::restore::{Restrictions, restore_version};
 use crate::snapshots::view::{PRESENT, View};
 use crate::snapshots::{DiffCursor, Point, SkippedKey, SnapshotName, diff};
 use crate::sql::{Column, ListSql, Tx, list, values};
@@ -52,15 +52,15 @@ const ENCRYPTED_SINCE: &str = "the later object was encrypted, or had another ke
 pub(crate) const LAST_LOSS: &str = "last_region_loss_ms";
 
 /// Regions that were forgotten within this time count as one loss.
-const ONE_LOSS_MS: u64 = 24 * 3_600_000;
+const SAME_LOSS_WINDOW_MS: u64 = 24 * 3_600_000;
 
 /// Whether the row `snapshots` is a loss snapshot.
-macro_rules! is_loss_point {
+macro_rules! is_loss_snapshot {
     () => {
         "snapshots.name BETWEEN 'loss-0' AND 'loss-9~' AND snapshots.name LIKE 'loss-________t______z'"
     };
 }
-pub(crate) use is_loss_point;
+pub(crate) use is_loss_snapshot;
 
 /// Whether `name` has the form of a loss snapshot's name.
 pub(crate) fn is_loss_name(name: &SnapshotName) -> bool {
@@ -71,7 +71,7 @@ pub(crate) fn is_loss_name(name: &SnapshotName) -> bool {
 
 /// A loss snapshot: a safe point that was saved when a region was forgotten.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LossPoint {
+pub struct LossSnapshot {
     /// The bucket.
     pub bucket: String,
     /// The snapshot.
@@ -95,18 +95,18 @@ pub struct LossPoint {
 /// # Errors
 /// If the database fails.
 #[query]
-pub async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossPoint>> {
+pub async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossSnapshot>> {
     let sql = concat!(
         "SELECT buckets.name, snapshots.name, (SELECT COALESCE(confirmed_ms, 0) FROM cuts \
          WHERE cuts.bucket_id = snapshots.bucket_id AND cuts.cut = snapshots.cut), snapshots.created_ms, \
          snapshots.bucket_id, snapshots.cut, \
          (SELECT COALESCE(point_bytes, 0) FROM histories WHERE histories.bucket_id = snapshots.bucket_id) \
          FROM snapshots JOIN buckets ON buckets.bucket_id = snapshots.bucket_id WHERE ",
-        is_loss_point!(),
+        is_loss_snapshot!(),
         " ORDER BY buckets.name, snapshots.cut"
     );
     let (rows, mut points) = (tx.fetch(sql, values![]).await?, Vec::new());
-    let losses = Losses::read(tx, !rows.is_empty()).await?;
+    let losses = LostObjectCuts::read(tx, !rows.is_empty()).await?;
     let mut last_loss_ms = match rows.is_empty() {
         true => 0,
         false => settings::queries::setting(tx, LAST_LOSS)
@@ -122,14 +122,15 @@ pub async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossPoint>> {
     }
     let first = FirstCuts::among(&cuts, &losses);
     for (row, (bucket, cut, _)) in rows.iter().zip(cuts) {
-        points.push(LossPoint {
+        points.push(LossSnapshot {
             bucket: row.text(0)?,
             snapshot: row.text(1)?,
             taken_ms: row.number(2)?,
             named_ms: row.number(3)?,
             lost: losses.in_cut(bucket, cut),
             kept_bytes: row.number(6)?,
-            is_used: cut >= first.0[&bucket] && row.number(3)? + ONE_LOSS_MS >= last_loss_ms,
+            is_used: cut >= first.0[&bucket]
+                && row.number(3)? + SAME_LOSS_WINDOW_MS >= last_loss_ms,
         });
     }
     Ok(points)
@@ -143,7 +144,7 @@ impl FirstCuts {
     pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self> {
         let sql = concat!(
             "SELECT bucket_id, cut, created_ms FROM snapshots WHERE ",
-            is_loss_point!(),
+            is_loss_snapshot!(),
             " ORDER BY bucket_id, cut"
         );
         let mut cuts = Vec::new();
@@ -151,16 +152,19 @@ impl FirstCuts {
             cuts.push((BucketId(row.signed(0)?), row.number(1)?, row.number(2)?));
         }
         let has_choice = cuts.windows(2).any(|it| it[0].0 == it[1].0);
-        Ok(Self::among(&cuts, &Losses::read(tx, has_choice).await?))
+        Ok(Self::among(
+            &cuts,
+            &LostObjectCuts::read(tx, has_choice).await?,
+        ))
     }
 
     /// Chooses the first cuts. Each entry of `cuts` has a bucket, a cut and the time when it was
     /// named. A bucket's entries must be in order.
-    fn among(cuts: &[(BucketId, u64, u64)], losses: &Losses) -> Self {
+    fn among(cuts: &[(BucketId, u64, u64)], losses: &LostObjectCuts) -> Self {
         let newest_ms = BTreeMap::from_iter(cuts.iter().map(|it| (it.0, it.2)));
         let of_last_loss = cuts
             .iter()
-            .filter(|it| it.2 + ONE_LOSS_MS >= newest_ms[&it.0]);
+            .filter(|it| it.2 + SAME_LOSS_WINDOW_MS >= newest_ms[&it.0]);
         let mut first = BTreeMap::new();
         for &(bucket, cut, _) in of_last_loss {
             if !first.contains_key(&bucket) || losses.in_cut(bucket, cut) == 0 {
@@ -183,9 +187,9 @@ impl FirstCuts {
 /// For each bucket, the range of cuts that contains each lost object. Covers up to
 /// [`MAX_LOST_COUNTED`] objects.
 #[derive(Default)]
-pub(super) struct Losses(BTreeMap<BucketId, Vec<RangeInclusive<u64>>>);
+pub(super) struct LostObjectCuts(BTreeMap<BucketId, Vec<RangeInclusive<u64>>>);
 
-impl Losses {
+impl LostObjectCuts {
     pub(super) async fn read(tx: &mut Tx<'_>, is_needed: bool) -> Result<Self> {
         let sql = "WITH lost AS MATERIALIZED (SELECT DISTINCT owner FROM (SELECT slices.owner FROM lost_blobs \
             JOIN slices ON slices.blob_id = lost_blobs.blob_id LIMIT $1) AS pieces) \
@@ -218,11 +222,11 @@ impl Losses {
 pub(super) async fn check_not_lost(tx: &mut Tx<'_>, bucket: &Bucket, cut: u64) -> Result<()> {
     let sql = concat!(
         "SELECT name, cut FROM snapshots WHERE bucket_id = $1 AND ",
-        is_loss_point!(),
+        is_loss_snapshot!(),
         " ORDER BY cut DESC"
     );
     let snapshots = tx.fetch(sql, values![bucket.id.0]).await?;
-    let losses = Losses::read(tx, !snapshots.is_empty()).await?;
+    let losses = LostObjectCuts::read(tx, !snapshots.is_empty()).await?;
     let lost = losses.in_cut(bucket.id, cut);
     for row in &snapshots {
         if losses.in_cut(bucket.id, row.number(1)?) < lost {
@@ -239,10 +243,10 @@ pub(super) async fn check_not_lost(tx: &mut Tx<'_>, bucket: &Bucket, cut: u64) -
 
 /// Fails with an error that names the bucket's loss snapshot, if it has one. The operator did not
 /// take that snapshot, and may not know that it blocks the change.
-pub(crate) async fn refuse_if_kept(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
+pub(crate) async fn refuse_if_loss_snapshot(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
     let sql = concat!(
         "SELECT name FROM snapshots WHERE bucket_id = $1 AND ",
-        is_loss_point!(),
+        is_loss_snapshot!(),
         " LIMIT 1"
     );
     match tx.fetch_one(sql, values![bucket.id.0]).await? {
@@ -303,7 +307,7 @@ pub(crate) async fn points_at_risk(
 }
 
 /// Saves a bucket's point in a surviving region as a loss snapshot, unless its cut already has one.
-pub(crate) async fn name_loss_point(
+pub(crate) async fn save_loss_snapshot(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     survivor: Region,
@@ -312,7 +316,7 @@ pub(crate) async fn name_loss_point(
     let sql = concat!(
         "SELECT cut FROM safe_points AS point WHERE bucket_id = $1 AND region = $2 AND cut IS NOT NULL \
          AND NOT EXISTS (SELECT 1 FROM snapshots WHERE bucket_id = $1 AND snapshots.cut = point.cut AND ",
-        is_loss_point!(),
+        is_loss_snapshot!(),
         ")"
     );
     let Some(row) = tx
@@ -365,9 +369,9 @@ pub struct Recovery {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// Keys whose lost object was replaced.
-    pub restored: Vec<Returned>,
+    pub restored: Vec<RestoredObject>,
     /// Deleted keys that were restored.
-    pub undeleted: Vec<Returned>,
+    pub undeleted: Vec<RestoredObject>,
     /// Number of deleted keys that stay deleted because undeleting was not requested.
     pub left_deleted: u64,
     /// Keys that could not be restored.
@@ -378,7 +382,7 @@ pub struct Recovered {
 
 /// An object that a recovery restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Returned {
+pub struct RestoredObject {
     /// The key.
     pub key: Vec<u8>,
     /// When the object was first written.
@@ -499,7 +503,7 @@ impl Recovered {
     }
 
     fn count(&mut self, survivor: Survivor) {
-        let returned = Returned {
+        let returned = RestoredObject {
             key: survivor.version.key,
             written_ms: survivor.version.last_modified_ms,
         };
@@ -593,7 +597,7 @@ impl RecoveryStep {
             principal: self.principal.clone(),
             ..Origin::default()
         };
-        copy_back(tx, bucket, old, read, origin).await?;
+        restore_version(tx, bucket, old, read, origin).await?;
         // The bucket's changes are sent to another store, such as an import's source, which may
         // still have the newer object that was lost here. Mark the restored version as older, so
         // that sending it is reported as a conflict.

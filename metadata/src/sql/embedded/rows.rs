@@ -40,15 +40,15 @@ impl Rows {
                 ValueRef::Null => Cell::Null,
                 ValueRef::Integer(number) => Cell::Integer(number),
                 ValueRef::Real(number) => Cell::Real(number),
-                ValueRef::Text(text) => Cell::Text(self.keep(text)),
-                ValueRef::Blob(bytes) => Cell::Blob(self.keep(bytes)),
+                ValueRef::Text(text) => Cell::Text(self.append_bytes(text)),
+                ValueRef::Blob(bytes) => Cell::Blob(self.append_bytes(bytes)),
             };
             self.cells.push(cell);
         }
         Ok(())
     }
 
-    fn keep(&mut self, bytes: &[u8]) -> Range<usize> {
+    fn append_bytes(&mut self, bytes: &[u8]) -> Range<usize> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
         start..self.bytes.len()

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// A statement's time counts as a stall beyond this, plus [`PER_ROW`] for each of its rows.
-const QUICK: Duration = Duration::from_micros(500);
-const PER_ROW: Duration = Duration::from_micros(10);
+/// A statement's time counts as a stall beyond this, plus [`ALLOWANCE_PER_ROW`] for each of its rows.
+const STALL_THRESHOLD: Duration = Duration::from_micros(500);
+const ALLOWANCE_PER_ROW: Duration = Duration::from_micros(10);
 /// The tolerated mean stall. Each statement drains this much from the leaky bucket.
 const TOLERATED_US: u32 = 100;
 /// The bucket's level above which stalls count as frequent. It exceeds one time slice of the
@@ -63,7 +63,7 @@ impl Stalls {
     }
 
     pub(super) fn record(&self, took: Duration, rows: usize) {
-        let stall = took.saturating_sub(QUICK + PER_ROW * rows as u32);
+        let stall = took.saturating_sub(STALL_THRESHOLD + ALLOWANCE_PER_ROW * rows as u32);
         let stall_us = u32::try_from(stall.as_micros()).unwrap_or(u32::MAX);
         let _unchanged = self
             .level_us

@@ -23,12 +23,12 @@ pub(super) enum Request {
 
 /// Statements that each wait for a result of type `R`.
 pub(super) struct Waiting<R> {
-    pub(super) statements: Vec<Collected>,
+    pub(super) statements: Vec<OwnedStatement>,
     response: oneshot::Sender<Vec<R>>,
 }
 
 /// A statement that owns its values.
-pub(super) struct Collected {
+pub(super) struct OwnedStatement {
     /// The statement without its values.
     pub(super) statement: Statement<'static>,
     pub(super) set_sql: Option<&'static str>,
@@ -72,7 +72,7 @@ impl<'s> Member<'s> {
         set_sql: fn(&Statement<'_>) -> Option<&'static str>,
         request: fn(Waiting<R>) -> Request,
     ) -> Result<Vec<R>> {
-        let statements = Vec::from_iter(statements.iter().map(|it| Collected {
+        let statements = Vec::from_iter(statements.iter().map(|it| OwnedStatement {
             statement: it.with(it.sql, Vec::new()),
             set_sql: set_sql(it),
             values: it.values.iter().map(OwnedValue::of).collect(),

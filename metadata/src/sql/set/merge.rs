@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::member::{Collected, OwnedValue, Waiting};
+use super::member::{OwnedStatement, OwnedValue, Waiting};
 use crate::error::{MetadataError, Result};
 use crate::sql::{Row, Statement, Tx, Value};
 
@@ -20,16 +20,16 @@ enum Phase {
 }
 
 /// A statement of one member.
-struct Use<'w> {
+struct MemberStatement<'w> {
     member: usize,
     position: usize,
-    collected: &'w Collected,
+    collected: &'w OwnedStatement,
 }
 
 /// The statements with the same set form, sorted by their values.
 struct Group<'w> {
     set_sql: &'static str,
-    uses: Vec<Use<'w>>,
+    uses: Vec<MemberStatement<'w>>,
 }
 
 /// Sends the reads as one message. Members with the same values, such as their bucket's name, share
@@ -58,7 +58,7 @@ pub(super) async fn read(
     }
     let mut results = empty_results(members);
     for (rows, distinct) in tx
-        .rows_in_turn(&statements)
+        .fetch_sequentially(&statements)
         .await?
         .into_iter()
         .zip(distinct)
@@ -85,12 +85,12 @@ pub(super) async fn write(tx: &mut Tx<'_>, members: &[Waiting<u64>]) -> Result<V
     });
     let arrays = Vec::from_iter(groups.iter().map(|it| columns(it.uses.iter())));
     let statements = Vec::from_iter(groups.iter().zip(&arrays).map(|it| it.0.merged(it.1)));
-    if groups.iter().all(Group::expects_alike) && tx.try_buffer(&statements) {
-        let assumed = |it: &Collected| it.statement.assumed_count();
+    if groups.iter().all(Group::has_same_expected_counts) && tx.try_buffer(&statements) {
+        let assumed = |it: &OwnedStatement| it.statement.assumed_count();
         let of_member = |it: &Waiting<u64>| it.statements.iter().map(assumed).collect();
         return Ok(members.iter().map(of_member).collect());
     }
-    let (_, row) = tx.send_together(&statements).await?;
+    let (_, row) = tx.send_combined(&statements).await?;
     let mut results = empty_results(members);
     let with_ids = groups.iter().filter(|it| it.first().id_column.is_some());
     for (group, column) in with_ids.zip(groups.len()..) {
@@ -108,7 +108,7 @@ impl<'w> Group<'w> {
     }
 
     /// Whether the merged statement can check the counts of all members.
-    fn expects_alike(&self) -> bool {
+    fn has_same_expected_counts(&self) -> bool {
         let need = |it: &Statement<'_>| (it.is_counted, it.expected);
         let first = need(self.first());
         self.uses
@@ -116,8 +116,10 @@ impl<'w> Group<'w> {
             .all(|it| need(&it.collected.statement) == first)
     }
 
-    fn distinct(&self) -> Vec<&[Use<'w>]> {
-        let is_same = |a: &Use<'_>, b: &Use<'_>| a.collected.values == b.collected.values;
+    fn distinct(&self) -> Vec<&[MemberStatement<'w>]> {
+        let is_same = |a: &MemberStatement<'_>, b: &MemberStatement<'_>| {
+            a.collected.values == b.collected.values
+        };
         self.uses.chunk_by(is_same).collect()
     }
 
@@ -128,8 +130,8 @@ impl<'w> Group<'w> {
 
     /// Returns the statement that changed a row with this id. Fails if that is ambiguous, and the
     /// members must then run separately.
-    fn owner_of(&self, id: &[u8]) -> Result<&Use<'w>> {
-        let has_id = |it: &&Use<'_>| matches!(&it.collected.values[0], OwnedValue::Bytes(Some(own)) if own == id);
+    fn owner_of(&self, id: &[u8]) -> Result<&MemberStatement<'w>> {
+        let has_id = |it: &&MemberStatement<'_>| matches!(&it.collected.values[0], OwnedValue::Bytes(Some(own)) if own == id);
         let mut owners = self.uses.iter().filter(has_id);
         match (owners.next(), owners.next()) {
             (Some(only), None) => Ok(only),
@@ -145,7 +147,7 @@ fn group<R>(members: &[Waiting<R>], phase: fn(&Statement<'_>) -> Phase) -> Vec<G
         for (position, collected) in waiting.statements.iter().enumerate() {
             let set_sql = collected.set_sql.expect("the member is mergeable");
             let uses = groups.entry((phase(&collected.statement), set_sql));
-            uses.or_default().push(Use {
+            uses.or_default().push(MemberStatement {
                 member,
                 position,
                 collected,
@@ -160,7 +162,7 @@ fn group<R>(members: &[Waiting<R>], phase: fn(&Statement<'_>) -> Phase) -> Vec<G
 }
 
 /// Transposes the statements' values into one array per placeholder.
-fn columns<'u, 'w: 'u>(uses: impl Iterator<Item = &'u Use<'w>>) -> Vec<Vec<Value<'w>>> {
+fn columns<'u, 'w: 'u>(uses: impl Iterator<Item = &'u MemberStatement<'w>>) -> Vec<Vec<Value<'w>>> {
     let mut columns = Vec::new();
     for it in uses {
         columns.resize_with(it.collected.values.len(), Vec::new);

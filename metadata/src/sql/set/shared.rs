@@ -10,13 +10,13 @@ use futures::future::BoxFuture;
 use super::member::OwnedValue;
 use super::text;
 use crate::error::Result;
-use crate::sql::checked::Checkable;
+use crate::sql::checked::RowsWithGeneration;
 use crate::sql::{Statement, Tx, Value};
 
 /// Sends a read, possibly merged with others. A read never joins a statement that was sent before
 /// the call.
 pub(crate) trait ReadSharing: Sync {
-    fn fetch(&self, read: SharedRead) -> BoxFuture<'_, Result<Checkable>>;
+    fn fetch(&self, read: SharedRead) -> BoxFuture<'_, Result<RowsWithGeneration>>;
 }
 
 /// A `SELECT` that owns its values.
@@ -46,7 +46,10 @@ impl SharedRead {
 /// PostgreSQL can't see the length of the arrays in this statement, so it soon stops planning each
 /// execution and reuses one generic plan. After a table has grown severalfold, it plans some dozen
 /// executions again before it returns to a generic plan.
-pub(crate) async fn fetch_all(tx: &mut Tx<'_>, reads: &[&SharedRead]) -> Result<Vec<Checkable>> {
+pub(crate) async fn fetch_all(
+    tx: &mut Tx<'_>,
+    reads: &[&SharedRead],
+) -> Result<Vec<RowsWithGeneration>> {
     let mut distinct = BTreeMap::<&[OwnedValue], Vec<usize>>::new();
     for (member, read) in reads.iter().enumerate() {
         distinct.entry(&read.values).or_default().push(member);

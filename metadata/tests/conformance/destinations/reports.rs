@@ -9,7 +9,7 @@ use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind, Detail, VersionSelector, Versioning};
 use holdfast_metadata::regions::copying::{CopyPageRequest, QueuedCopy};
 use holdfast_metadata::regions::{CommitRequirement, Lag, Replication, StoredBytes};
-use holdfast_metadata::repair::{SettleDebts, Settled};
+use holdfast_metadata::repair::{RepairedFragment, SettleDebts};
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, Region};
 
 use super::{West, copy_west, west};
@@ -73,7 +73,11 @@ impl West {
     /// Returns the keys that `region plan` lists, and whether each is already lost.
     pub(super) async fn plan(&self, without: &Region) -> Vec<(String, bool)> {
         let bucket = self.0.bucket("b").await.unwrap().id;
-        let found = self.0.only_in(without, bucket, None).await.unwrap();
+        let found = self
+            .0
+            .versions_only_in(without, bucket, None)
+            .await
+            .unwrap();
         let versions = found.versions.into_iter();
         versions
             .map(|it| (String::from_utf8(it.key).unwrap(), it.is_lost))
@@ -256,7 +260,7 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
             blob: place.blob,
             region: west(),
             generation: place.placement.generation,
-            settled: vec![Settled {
+            settled: vec![RepairedFragment {
                 index: FragmentIndex(0),
                 from: Some(world.drives[0]),
                 to: world.drives[0],
@@ -475,7 +479,7 @@ fn a_transition_adds_the_regions_of_its_class_and_takes_none_away() {
 
         // The copy that was queued before the transition is checked when it has arrived.
         let check = async || copies.0.due_layout_checks(10).await.unwrap().remove(0);
-        assert!(check().await.is_owed && check().await.placed.is_none());
+        assert!(check().await.has_pending_copies && check().await.placed.is_none());
         copies.receive(&world, "k").await;
         assert_eq!(check().await.placed.unwrap().placement.region, west());
     });

@@ -140,7 +140,7 @@ pub(super) async fn maintenance(meter: &mut Meter, buckets: &[Bucket; 2]) {
         count
     };
     meter.walk("members of damaged sets", 6, members).await;
-    let mut placements = PlacementWalk::of_newest();
+    let mut placements = PlacementWalk::from_start();
     let walk = async |metadata: &Metadata| {
         let mut count = 0;
         while let Some(page) = metadata.next_placements(&placements, PAGE).await.unwrap() {

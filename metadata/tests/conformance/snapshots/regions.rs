@@ -66,7 +66,7 @@ fn a_snapshot_is_complete_in_a_region_when_all_its_bytes_are_and_is_restored_fro
 
         let alone = world
             .metadata
-            .only_in(&region(), bucket.id, None)
+            .versions_only_in(&region(), bucket.id, None)
             .await
             .unwrap();
         assert_eq!(

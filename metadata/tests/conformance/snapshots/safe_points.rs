@@ -8,8 +8,8 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, Detail, Versioning};
 use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_metadata::snapshots::{
-    Arrival, HistorySettings, LaterProtection, Point, Reach, Recovered, Recovery, Returned,
-    SafePoint,
+    Arrival, HistorySettings, LaterProtection, Point, Recovered, Recovery, RegionAvailability,
+    RestoredObject, SafePoint,
 };
 
 use super::{name, pass, settle, shown, snapshot_names, take};
@@ -19,7 +19,7 @@ use crate::world::{World, on_postgres, region};
 
 const IN_WEST: fn() -> Point = || Point::SafeIn(west());
 
-fn keys(objects: &[Returned]) -> String {
+fn keys(objects: &[RestoredObject]) -> String {
     let keys = objects.iter().map(|it| String::from_utf8_lossy(&it.key));
     Vec::from_iter(keys).join(" ")
 }
@@ -29,16 +29,16 @@ struct Lab {
     world: World,
     other: West,
     bucket: Bucket,
-    reach: Reach,
+    reach: RegionAvailability,
 }
 
 impl Lab {
     async fn new(world: World) -> Self {
         let (bucket, other) = (world.bucket("b").await, West::of(&world).await);
         copy_west(&world, Vec::new(), None).await;
-        let reach = Reach {
+        let reach = RegionAvailability {
             regions: [region(), west()].into(),
-            ..Reach::default()
+            ..RegionAvailability::default()
         };
         let lab = Self {
             world,
@@ -336,14 +336,14 @@ fn a_recovery_replaces_only_lost_objects_and_revives_keys_only_on_request() {
         lab.advance().await;
         let alone = world
             .metadata
-            .only_in(&region(), lab.bucket.id, None)
+            .versions_only_in(&region(), lab.bucket.id, None)
             .await
             .unwrap();
         assert_eq!(alone.versions.len(), 2);
 
         // In the second round, an operator repeats the command after the point has advanced.
         for _ in 0..2 {
-            survivor.keep_loss_points(&region()).await.unwrap();
+            survivor.save_loss_snapshots(&region()).await.unwrap();
             survivor.forget_region(region(), None).await.unwrap();
             lab.advance().await;
         }
@@ -418,7 +418,7 @@ fn a_recovery_prefers_a_newer_version_and_revives_no_deleted_one_unasked() {
             world.put("b", key, 10, "3").await;
         }
         survivor.mark_forgotten(&region()).await.unwrap();
-        survivor.keep_loss_points(&region()).await.unwrap();
+        survivor.save_loss_snapshots(&region()).await.unwrap();
         assert!(survivor.is_partly_forgotten(&region()).await.unwrap());
         survivor.forget_region(region(), None).await.unwrap();
         assert!(!survivor.is_partly_forgotten(&region()).await.unwrap());
@@ -475,7 +475,7 @@ fn a_loss_keeps_a_point_although_another_region_has_a_newer_one() {
             0,
             "the south's point has moved on"
         );
-        lab.other.0.keep_loss_points(&region()).await.unwrap();
+        lab.other.0.save_loss_snapshots(&region()).await.unwrap();
         lab.other.0.forget_region(region(), None).await.unwrap();
         assert_eq!(
             keys(&lab.recover(true, "", false).await.undeleted),

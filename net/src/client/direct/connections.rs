@@ -53,7 +53,9 @@ enum Origin {
     /// Opened in advance by `keep_ready`.
     KeptReady,
     /// Opened in advance by `prepare_growth`.
-    Growth { _permit: SemaphorePermit<'static> },
+    Growth {
+        _permit: SemaphorePermit<'static>,
+    },
 }
 
 /// Counts one request in `State::requests` until it is dropped.

@@ -17,7 +17,7 @@ fn peer(address: &str) -> Peer {
 }
 
 fn client(
-    named_by: NamedBy,
+    named_by: ClientAddressSource,
     trusted: &[&str],
     headers: &[(&'static str, &str)],
 ) -> (String, Scheme) {
@@ -26,7 +26,7 @@ fn client(
 }
 
 fn sender(
-    named_by: NamedBy,
+    named_by: ClientAddressSource,
     trusted: &[&str],
     headers: &[(&'static str, &str)],
 ) -> (Peer, Option<UnknownClient>) {
@@ -89,15 +89,18 @@ const SPOOFED: [(&str, &str); 5] = [
 fn headers_name_no_client_when_nobody_is_trusted() {
     let unchanged = ("10.0.0.1:55".to_owned(), Scheme::Http);
     for named_by in [
-        NamedBy::Nothing,
-        NamedBy::ProxyProtocol,
-        NamedBy::Forwarded,
-        NamedBy::XForwardedFor,
+        ClientAddressSource::Nothing,
+        ClientAddressSource::ProxyProtocol,
+        ClientAddressSource::Forwarded,
+        ClientAddressSource::XForwardedFor,
     ] {
         assert_eq!(client(named_by, &[], &SPOOFED), unchanged, "{named_by:?}");
         assert_eq!(client(named_by, &["172.16.0.0/12"], &SPOOFED), unchanged);
     }
-    for named_by in [NamedBy::Nothing, NamedBy::ProxyProtocol] {
+    for named_by in [
+        ClientAddressSource::Nothing,
+        ClientAddressSource::ProxyProtocol,
+    ] {
         assert_eq!(client(named_by, &["10.0.0.0/8"], &SPOOFED), unchanged);
     }
 }
@@ -106,11 +109,15 @@ fn headers_name_no_client_when_nobody_is_trusted() {
 fn only_the_way_that_was_configured_is_believed() {
     let trusted = ["10.0.0.0/8"];
     assert_eq!(
-        client(NamedBy::Forwarded, &trusted, &[SPOOFED[1], SPOOFED[2]]),
+        client(
+            ClientAddressSource::Forwarded,
+            &trusted,
+            &[SPOOFED[1], SPOOFED[2]]
+        ),
         ("10.0.0.1:55".to_owned(), Scheme::Http)
     );
     assert_eq!(
-        client(NamedBy::XForwardedFor, &trusted, &[SPOOFED[0]]),
+        client(ClientAddressSource::XForwardedFor, &trusted, &[SPOOFED[0]]),
         ("10.0.0.1:55".to_owned(), Scheme::Http)
     );
 }
@@ -153,7 +160,11 @@ fn what_stands_before_the_nearest_stranger_is_not_believed() {
         ("nonsense", "10.0.0.1:55", Scheme::Http),
         (",,,;;=", "10.0.0.1:55", Scheme::Http),
     ] {
-        let found = client(NamedBy::Forwarded, &trusted, &[("forwarded", value)]);
+        let found = client(
+            ClientAddressSource::Forwarded,
+            &trusted,
+            &[("forwarded", value)],
+        );
         assert_eq!(found, (expected.to_owned(), scheme), "{value}");
     }
     for (value, expected) in [
@@ -166,7 +177,7 @@ fn what_stands_before_the_nearest_stranger_is_not_believed() {
         ("10.0.0.7", "10.0.0.7:0"),
     ] {
         let found = client(
-            NamedBy::XForwardedFor,
+            ClientAddressSource::XForwardedFor,
             &trusted,
             &[("x-forwarded-for", value)],
         );
@@ -178,7 +189,7 @@ fn what_stands_before_the_nearest_stranger_is_not_believed() {
         ("x-forwarded-proto", "http, https"),
     ];
     assert_eq!(
-        client(NamedBy::XForwardedFor, &trusted, &twice),
+        client(ClientAddressSource::XForwardedFor, &trusted, &twice),
         ("192.0.2.1:0".to_owned(), Scheme::Https)
     );
 }
@@ -186,7 +197,7 @@ fn what_stands_before_the_nearest_stranger_is_not_believed() {
 #[test]
 #[rustfmt::skip]
 fn a_forwarding_header_that_is_not_trusted_makes_the_client_unknown() {
-    use NamedBy::{Forwarded, Nothing, ProxyProtocol, XForwardedFor};
+    use ClientAddressSource::{Forwarded, Nothing, ProxyProtocol, XForwardedFor};
     let (list, real) = ("x-forwarded-for", "x-real-ip");
     for (named_by, trusted, headers, proxy) in [
         (Nothing, "10.0.0.1", &[SPOOFED[0]][..], Some("10.0.0.1")),

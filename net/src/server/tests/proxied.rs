@@ -1,9 +1,9 @@
 //! Tests that only a trusted proxy can set the client's address.
 
-use super::super::{NamedBy, Network, Proxies, Transport};
+use super::super::{ClientAddressSource, Network, Proxies, Transport};
 use super::{Limits, Server};
 
-async fn behind(named_by: NamedBy, trusted: &str) -> Server {
+async fn behind(named_by: ClientAddressSource, trusted: &str) -> Server {
     let trusted = [trusted.parse::<Network>().unwrap()].into_iter().collect();
     let transport = Transport {
         proxies: Proxies { named_by, trusted },
@@ -24,7 +24,7 @@ async fn client(server: &Server, bytes: &[u8]) -> String {
 
 #[tokio::test]
 async fn a_trusted_proxy_names_the_client_before_all_else() {
-    let server = behind(NamedBy::ProxyProtocol, "127.0.0.0/8").await;
+    let server = behind(ClientAddressSource::ProxyProtocol, "127.0.0.0/8").await;
     let v1 = format!("PROXY TCP4 192.0.2.7 192.0.2.8 4711 80\r\n{ASK}");
     assert_eq!(client(&server, v1.as_bytes()).await, "192.0.2.7:4711");
 
@@ -64,7 +64,7 @@ async fn a_trusted_proxy_names_the_client_before_all_else() {
 
 #[tokio::test]
 async fn a_trusted_proxy_that_names_nobody_is_not_served() {
-    let server = behind(NamedBy::ProxyProtocol, "127.0.0.0/8").await;
+    let server = behind(ClientAddressSource::ProxyProtocol, "127.0.0.0/8").await;
     for bytes in [ASK.as_bytes(), b"PROXY TCP4 nonsense\r\n", b"PROXY"] {
         let mut wrong = server.connect().await;
         wrong.send(bytes).await;
@@ -78,7 +78,10 @@ async fn a_trusted_proxy_that_names_nobody_is_not_served() {
 
 #[tokio::test]
 async fn a_stranger_can_not_name_itself() {
-    for named_by in [NamedBy::Nothing, NamedBy::ProxyProtocol] {
+    for named_by in [
+        ClientAddressSource::Nothing,
+        ClientAddressSource::ProxyProtocol,
+    ] {
         let server = behind(named_by, "10.0.0.0/8").await;
         let answer = server
             .exchange(format!("PROXY TCP4 192.0.2.7 192.0.2.8 4711 80\r\n{ASK}"))
@@ -92,10 +95,10 @@ async fn a_stranger_can_not_name_itself() {
          X-Forwarded-Proto: https\r\nX-Real-IP: 192.0.2.7\r\nHost",
     );
     for (named_by, trusted) in [
-        (NamedBy::Nothing, "127.0.0.0/8"),
-        (NamedBy::ProxyProtocol, "10.0.0.0/8"),
-        (NamedBy::Forwarded, "10.0.0.0/8"),
-        (NamedBy::XForwardedFor, "10.0.0.0/8"),
+        (ClientAddressSource::Nothing, "127.0.0.0/8"),
+        (ClientAddressSource::ProxyProtocol, "10.0.0.0/8"),
+        (ClientAddressSource::Forwarded, "10.0.0.0/8"),
+        (ClientAddressSource::XForwardedFor, "10.0.0.0/8"),
     ] {
         let server = behind(named_by, trusted).await;
         let found = client(&server, spoofed.as_bytes()).await;
@@ -103,7 +106,10 @@ async fn a_stranger_can_not_name_itself() {
         let scheme = spoofed.replace("/client", "/scheme");
         assert_eq!(client(&server, scheme.as_bytes()).await, "http");
     }
-    for named_by in [NamedBy::Forwarded, NamedBy::XForwardedFor] {
+    for named_by in [
+        ClientAddressSource::Forwarded,
+        ClientAddressSource::XForwardedFor,
+    ] {
         let server = behind(named_by, "127.0.0.1").await;
         let found = client(&server, spoofed.as_bytes()).await;
         assert_eq!(found, "192.0.2.7:0", "{named_by:?}");

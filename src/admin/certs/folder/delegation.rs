@@ -10,7 +10,7 @@ use holdfast_net::peers::{Authority, PeerCertificate};
 
 use super::{
     AUTHORITY, CertsFolder, Holder, PRIVATE, PUBLIC, REVOKED, TRUSTED, create_private_folder, read,
-    write, write_changed,
+    write, write_if_changed,
 };
 
 impl CertsFolder {
@@ -48,8 +48,8 @@ impl CertsFolder {
                 PRIVATE,
             )?;
         }
-        write_changed(&folder.join(TRUSTED), &self.trusted(&root)?, PUBLIC)?;
-        write_changed(&folder.join(REVOKED), &self.revoked()?, PUBLIC)
+        write_if_changed(&folder.join(TRUSTED), &self.trusted_roots(&root)?, PUBLIC)?;
+        write_if_changed(&folder.join(REVOKED), &self.revoked()?, PUBLIC)
     }
 }
 

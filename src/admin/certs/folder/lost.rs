@@ -13,21 +13,21 @@ use super::{AUTHORITY, AUTHORITY_OLD, CertsFolder, PUBLIC, REVOKED, create_priva
 
 impl CertsFolder {
     /// The certificates of the trusted authorities, and the list of revocations.
-    pub(crate) fn trust(&self) -> anyhow::Result<(String, String)> {
+    pub(crate) fn trust_files(&self) -> anyhow::Result<(String, String)> {
         let authority = self.authority()?.context("the folder has no authority")?;
-        Ok((self.trusted(&authority)?, self.revoked()?))
+        Ok((self.trusted_roots(&authority)?, self.revoked()?))
     }
 
     /// Fills an empty folder from the machines' trusted authorities and revocations.
     pub(crate) fn replace_lost_authority(
         &self,
-        trusted: &str,
+        trusted_roots: &str,
         revoked: &str,
     ) -> anyhow::Result<()> {
-        let cluster = PeerCertificate::read_pem(trusted)?.cluster;
+        let cluster = PeerCertificate::read_pem(trusted_roots)?.cluster;
         create_private_folder(&self.0)?;
         write(&self.path_of(MARKER), MARKER_TEXT, PUBLIC)?;
-        write(&self.path_of(AUTHORITY_OLD), trusted, PUBLIC)?;
+        write(&self.path_of(AUTHORITY_OLD), trusted_roots, PUBLIC)?;
         write(&self.path_of(REVOKED), revoked, PUBLIC)?;
         let create = || Ok(Authority::create(&cluster)?.to_string());
         self.create_once(AUTHORITY, create).map(drop)

@@ -23,7 +23,7 @@ impl Run<'_> {
              \"Change the password\" in database.md of the manual. Nothing was changed"
         );
         ensure!(
-            self.skipped().is_empty(),
+            self.skipped_machines().is_empty(),
             "a skipped machine could not reach the database with its old passwords and certificates: bring it back, or \
              remove it from the plan. Nothing was changed"
         );
@@ -42,8 +42,11 @@ impl Run<'_> {
         // now.
         self.targets.retain(|it| plan.has_machine(&it.machine.name));
         loop {
-            let has_edits = self.targets.iter().any(|it| !it.check.unmerged.is_empty());
-            if has_edits || !self.skipped().is_empty() {
+            let has_edits = self
+                .targets
+                .iter()
+                .any(|it| !it.check.unmerged_files.is_empty());
+            if has_edits || !self.skipped_machines().is_empty() {
                 say!(
                     "\nwarning: the database's secrets are not replaced yet. That needs all machines, without unmerged files."
                 );
@@ -63,7 +66,7 @@ impl Run<'_> {
                     say!(
                         "\nReplacing the database's secrets, 2 of 3: new passwords and certificates."
                     );
-                    self.update_passwords_of_servers()?;
+                    self.update_server_passwords()?;
                 }
                 Stage::Distrust => say!(
                     "\nReplacing the database's secrets, 3 of 3: ending the trust in the old authority."
@@ -84,7 +87,7 @@ impl Run<'_> {
 
     /// Updates all database servers together, because a standby with the old password can't follow
     /// a new leader.
-    fn update_passwords_of_servers(&self) -> anyhow::Result<()> {
+    fn update_server_passwords(&self) -> anyhow::Result<()> {
         let mut servers = self.targets.iter().filter(|it| it.machine.database);
         servers.try_for_each(|it| it.install(&self.args.out, &["--passwords"]))
     }

@@ -25,7 +25,7 @@ enum StopDecision {
 }
 
 impl Run<'_> {
-    pub(super) fn wait_until_it_may_stop(
+    pub(super) fn wait_until_safe_to_stop(
         &self,
         target: &Target<'_>,
         stops_node: bool,
@@ -52,7 +52,8 @@ impl Run<'_> {
                 // No machine of the region has responded for longer than a database failover takes.
                 // Allow the restart, because it may be what brings the region back.
                 StopDecision::Unknown(_)
-                    if last_response.elapsed() > LONGEST_FAILOVER && !self.is_served(target) =>
+                    if last_response.elapsed() > LONGEST_FAILOVER
+                        && !self.is_region_serving(target) =>
                 {
                     say!(
                         "No machine of {} serves, so a restart interrupts nothing.",
@@ -107,7 +108,7 @@ impl Run<'_> {
         StopDecision::Unknown(cause)
     }
 
-    fn is_served(&self, target: &Target<'_>) -> bool {
+    fn is_region_serving(&self, target: &Target<'_>) -> bool {
         let mut members = self.nodes_in(&target.machine.region);
         members.any(|it| it.host.query(&["ready"], &[]).is_ok())
     }

@@ -23,7 +23,7 @@ pub(super) struct Target<'a> {
     pub(super) machine: &'a Machine,
     pub(super) host: Host<'a>,
     pub(super) installation: Installation,
-    pub(super) check: Check,
+    pub(super) check: InstallCheck,
     /// The number of plan versions that the machine had seen when the run began.
     pub(super) revision: usize,
     /// The cluster's machines according to this machine's copy of the plan, when the run began.
@@ -34,16 +34,16 @@ pub(super) struct Target<'a> {
 
 /// The report of `install.sh --check`.
 #[derive(Debug, Default)]
-pub(super) struct Check {
+pub(super) struct InstallCheck {
     restarts_holdfast: bool,
     pub(super) restarts_etcd: bool,
     /// The reason why the machine's etcd member may not restart now.
     pub(super) etcd_obstacle: Option<String>,
     /// The former database servers that the machine's settings still name.
-    pub(super) leaving: Vec<String>,
+    pub(super) leaving_servers: Vec<String>,
     /// The files that were edited on the machine and therefore not overwritten. These are the paths
     /// of their new versions, which the operator must merge.
-    pub(super) unmerged: Vec<String>,
+    pub(super) unmerged_files: Vec<String>,
 }
 
 impl<'a> Target<'a> {
@@ -84,7 +84,7 @@ impl<'a> Target<'a> {
         );
         let mut target = Self {
             package: package_for(name, &installation, &args.packages)?,
-            check: Check::default(),
+            check: InstallCheck::default(),
             revision: installed.len(),
             earlier_machines: earlier.map(|it| it.machines).unwrap_or_default(),
             machine,
@@ -97,9 +97,9 @@ impl<'a> Target<'a> {
 
     /// Runs `install.sh --check`. The script needs the package, so a machine without it is checked
     /// later.
-    pub(super) fn run_check(&self, out: &Path) -> anyhow::Result<Check> {
+    pub(super) fn run_check(&self, out: &Path) -> anyhow::Result<InstallCheck> {
         if self.installation.version.is_none() {
-            return Ok(Check::default());
+            return Ok(InstallCheck::default());
         }
         let report = self
             .host
@@ -111,12 +111,12 @@ impl<'a> Target<'a> {
                 .filter_map(move |it| it.strip_prefix(kind))
                 .map(str::to_owned)
         };
-        Ok(Check {
+        Ok(InstallCheck {
             restarts_holdfast: values("restarts: ").any(|it| it == "holdfast-cluster"),
             restarts_etcd: values("restarts: ").any(|it| it == "holdfast-etcd"),
             etcd_obstacle: values("obstacle: ").next(),
-            leaving: values("leaving: ").collect(),
-            unmerged: values("unmerged: ").collect(),
+            leaving_servers: values("leaving: ").collect(),
+            unmerged_files: values("unmerged: ").collect(),
         })
     }
 
@@ -159,12 +159,12 @@ impl<'a> Target<'a> {
         say!("Installing {}", file.display());
         let package =
             File::open(&file).with_context(|| format!("can't read {}", file.display()))?;
-        self.require(self.host.perform(&["package", VERSION], package)?)
+        self.ensure_succeeded(self.host.perform(&["package", VERSION], package)?)
     }
 
     pub(super) fn install(&self, out: &Path, options: &[&str]) -> anyhow::Result<()> {
         let (action, archive) = ([&["install"], options].concat(), self.archive(out)?);
-        self.require(self.host.perform(&action, archive.as_slice())?)
+        self.ensure_succeeded(self.host.perform(&action, archive.as_slice())?)
     }
 
     pub(super) fn record_installed(&mut self, plan: &Plan, out: &Path) -> anyhow::Result<()> {
@@ -176,7 +176,7 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    fn require(&self, has_succeeded: bool) -> anyhow::Result<()> {
+    fn ensure_succeeded(&self, has_succeeded: bool) -> anyhow::Result<()> {
         ensure!(
             has_succeeded,
             "stopped at {}, and left the following machines as they are. Fix the cause above, then run this command again",

@@ -13,7 +13,7 @@ use holdfast_admin::KeyPair;
 use serde::{Deserialize, Serialize};
 
 use super::{AUTHORITY, PASSWORDS, new_secrets};
-use crate::admin::certs::folder::{PRIVATE, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, read, write_if_changed};
 use crate::cluster::init::plan::Plan;
 use crate::cluster::init::secrets::{
     DATABASE, ENVIRONMENT, URL, read_existing, variable, with_variable,
@@ -68,7 +68,7 @@ impl Replacement {
 
     pub(super) fn save(&self, folder: &Path) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(self)? + "\n";
-        write_changed(&folder.join(FILE), &text, PRIVATE)
+        write_if_changed(&folder.join(FILE), &text, PRIVATE)
     }
 
     /// Returns the SQL that must be run on the database's leader before the next stage. It is safe
@@ -157,7 +157,7 @@ impl Replacement {
             files.insert(AUTHORITY.to_owned(), both);
         }
         for (name, text) in &files {
-            write_changed(&out.join(DATABASE).join(name), text, PRIVATE)?;
+            write_if_changed(&out.join(DATABASE).join(name), text, PRIVATE)?;
         }
         let file = out.join(ENVIRONMENT);
         let environment = read_existing(&file)?;
@@ -167,7 +167,7 @@ impl Replacement {
                 file.display()
             )
         })?;
-        write_changed(&file, &with_variable(&environment, URL, &url), PRIVATE)
+        write_if_changed(&file, &with_variable(&environment, URL, &url), PRIVATE)
     }
 
     /// Adds the certificates of servers that join during a replacement to the new files. Those

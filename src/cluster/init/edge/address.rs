@@ -118,9 +118,9 @@ impl FromStr for AddressArg {
                 });
             }
             (Some((name, ip)), true) => (name, Some(ip_address(ip)?)),
-            (None, true) => (first, Some(ip_address(first).map_err(|_| FORMS)?)),
+            (None, true) => (first, Some(ip_address(first).map_err(|_| FORMAT_HINT)?)),
             (None, false) => (first, None),
-            (Some(_), false) => return Err(FORMS.to_owned()),
+            (Some(_), false) => return Err(FORMAT_HINT.to_owned()),
         };
         let address = Some(Address {
             host: host(name)?,
@@ -183,4 +183,4 @@ pub(super) fn check(
     Ok(())
 }
 
-const FORMS: &str = "write NAME=IP with a free IP address of the machines' network, or NAME,balancer=IP for your own balancer";
+const FORMAT_HINT: &str = "write NAME=IP with a free IP address of the machines' network, or NAME,balancer=IP for your own balancer";

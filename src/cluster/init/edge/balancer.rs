@@ -51,10 +51,10 @@ pub(super) fn haproxy(plan: &Plan, region: &Region, address: &Address) -> String
 pub(super) fn add_files(plan: &Plan, machine: &Machine, files: &mut Files) {
     let address = plan.edge.address(&machine.region);
     let Some((address, ip)) = address.and_then(|it| Some((it, it.shared?))) else {
-        return files.add(VARIABLES, "shared_address=\n");
+        return files.add(VARIABLES_FILE, "shared_address=\n");
     };
     files.add(
-        VARIABLES,
+        VARIABLES_FILE,
         &format!(
             "shared_address={ip}\nshared_port={}\n",
             address.port(plan.edge.https)
@@ -62,7 +62,7 @@ pub(super) fn add_files(plan: &Plan, machine: &Machine, files: &mut Files) {
     );
     files.add(
         "etc/holdfast/haproxy.cfg",
-        &(haproxy(plan, &machine.region, address) + MONITOR),
+        &(haproxy(plan, &machine.region, address) + MONITOR_FRONTEND),
     );
     files.add(
         "etc/systemd/system/holdfast-haproxy.service",
@@ -95,8 +95,8 @@ const fn last_byte(ip: IpAddr) -> u8 {
 }
 
 /// Read by `install-edge.sh`.
-const VARIABLES: &str = "address.sh";
-const MONITOR: &str = "
+const VARIABLES_FILE: &str = "address.sh";
+const MONITOR_FRONTEND: &str = "
 # For keepalived's check.
 frontend monitor
     mode http

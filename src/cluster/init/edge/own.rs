@@ -11,7 +11,7 @@ use anyhow::{Context, bail};
 use holdfast_net::peers::{Authority, PeerCertificate, Signer};
 use holdfast_net::server::TlsPair;
 
-use crate::admin::certs::folder::{PRIVATE, PUBLIC, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, PUBLIC, read, write_if_changed};
 use crate::cluster::init::secrets::read_existing;
 
 /// The contents of the authority's files in the folder.
@@ -85,10 +85,10 @@ impl OwnAuthority {
     /// one.
     pub(super) fn write(&self, out: &Path) -> anyhow::Result<()> {
         if let Some(key) = &self.new_key {
-            write_changed(&out.join(AUTHORITY_KEY), key, PRIVATE)?;
+            write_if_changed(&out.join(AUTHORITY_KEY), key, PRIVATE)?;
         }
-        write_changed(&out.join(AUTHORITY), &self.authority, PUBLIC)?;
-        write_changed(&out.join(ISSUER), &self.issuer, PRIVATE)
+        write_if_changed(&out.join(AUTHORITY), &self.authority, PUBLIC)?;
+        write_if_changed(&out.join(ISSUER), &self.issuer, PRIVATE)
     }
 
     /// Returns a machine's certificate and key, followed by the issuer's. The content of `file` is

@@ -41,7 +41,7 @@ const ALL: [&str; 3] = ["01", "02", "03"];
 async fn a_copy_has_its_own_drives_whoever_served_the_original_last() {
     for knows_its_folder in [true, false] {
         let folder = TempDir::new().unwrap();
-        finished(&folder).await;
+        load_existing_store(&folder).await;
         let (original, copied) = (folder.path().join("data"), folder.path().join("copy"));
         if !knows_its_folder {
             forget_data_folder(&original).await;
@@ -63,7 +63,7 @@ async fn a_copy_has_its_own_drives_whoever_served_the_original_last() {
 #[tokio::test]
 async fn a_start_of_a_copy_that_is_cut_between_its_steps_is_still_one_of_a_copy() {
     let folder = TempDir::new().unwrap();
-    finished(&folder).await;
+    load_existing_store(&folder).await;
     let (original, copied) = (folder.path().join("data"), folder.path().join("copy"));
     copy(&original, &copied);
     served(&copied).await.unwrap();
@@ -82,7 +82,7 @@ async fn a_start_of_a_copy_that_is_cut_between_its_steps_is_still_one_of_a_copy(
 #[tokio::test]
 async fn a_copy_without_one_of_its_drives_is_refused_while_the_original_is_there() {
     let folder = TempDir::new().unwrap();
-    finished(&folder).await;
+    load_existing_store(&folder).await;
     let (original, copied) = (folder.path().join("data"), folder.path().join("copy"));
     // A drive outside the data folder, as `drive add` creates it.
     let outside = fs::canonicalize(folder.path()).unwrap().join("disk");
@@ -133,7 +133,7 @@ async fn a_copy_without_one_of_its_drives_is_refused_while_the_original_is_there
 #[tokio::test]
 async fn a_copy_of_links_leads_to_the_originals_disks_and_is_refused() {
     let folder = TempDir::new().unwrap();
-    finished(&folder).await;
+    load_existing_store(&folder).await;
     let (original, copied) = (folder.path().join("data"), folder.path().join("copy"));
     for (disk, drive) in ["a", "b", "c"].iter().zip(drives_in(&original, &ALL)) {
         let disk = folder.path().join(disk);
@@ -162,12 +162,12 @@ async fn a_copy_of_links_leads_to_the_originals_disks_and_is_refused() {
 #[tokio::test]
 async fn a_moved_folder_takes_its_drives_along_and_expects_the_missing_one_there() {
     let folder = TempDir::new().unwrap();
-    finished(&folder).await;
+    load_existing_store(&folder).await;
     let (old, new) = (folder.path().join("data"), folder.path().join("new"));
     fs::remove_dir_all(old.join("drives/02")).unwrap();
     fs::rename(&old, &new).unwrap();
     // A different store at the old location must not affect the moved store.
-    finished(&folder).await;
+    load_existing_store(&folder).await;
     for _start in 0..2 {
         assert_eq!(served(&new).await.unwrap(), drives_in(&new, &ALL));
     }
@@ -176,7 +176,7 @@ async fn a_moved_folder_takes_its_drives_along_and_expects_the_missing_one_there
 #[tokio::test]
 async fn a_link_to_the_data_folder_or_to_a_drive_is_not_a_second_one() {
     let folder = TempDir::new().unwrap();
-    finished(&folder).await;
+    load_existing_store(&folder).await;
     let (data, link) = (folder.path().join("data"), folder.path().join("link"));
     symlink(&data, &link).unwrap();
     assert_eq!(served(&link).await.unwrap(), drives_in(&data, &ALL));

@@ -84,7 +84,7 @@ async fn an_interrupted_first_start_keeps_to_its_list() {
     let listed = folders(&folder, &["a", "b", "c"]);
     let store = Store::open(&folder).await;
     let requested = listing(&listed);
-    let fixed = fix_settings(&store.metadata, &store.data, &requested)
+    let fixed = load_or_init_settings(&store.metadata, &store.data, &requested)
         .await
         .unwrap();
     format_or_reuse(&listed[0], fixed.cluster).unwrap();
@@ -131,7 +131,7 @@ async fn a_drive_that_is_mounted_elsewhere_is_found_through_the_list() {
 #[tokio::test]
 async fn a_list_does_not_change_a_store_that_began_without_one() {
     let folder = TempDir::new().unwrap();
-    let (_, first) = finished(&folder).await;
+    let (_, first) = load_existing_store(&folder).await;
     let mut listed = folders(&folder, &["empty", "foreign"]);
     format_drive(&listed[1], ClusterId::generate(), DriveId::generate()).unwrap();
     listed.push(folder.path().join("absent"));

@@ -26,7 +26,10 @@ impl RemoteStore {
     #[boxed]
     pub async fn drive_stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
         let mut links: Vec<Arc<Link>> = self.shared.links.read().values().cloned().collect();
-        links.retain(|link| link.view().is_ok_and(|node| self.shows(&node.region)));
+        links.retain(|link| {
+            link.view()
+                .is_ok_and(|node| self.includes_region(&node.region))
+        });
         let mut requests = Vec::new();
         for link in links {
             requests.push(async move {
@@ -75,7 +78,7 @@ impl RemoteStore {
         {
             Ok(response) => Ok(response.status() != StatusCode::ACCEPTED),
             Err(RequestError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
-            Err(RequestError::Unreached(error)) => Err(io_error(drive, error)),
+            Err(RequestError::NodeUnreachable(error)) => Err(io_error(drive, error)),
         }
     }
 }

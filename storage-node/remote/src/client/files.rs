@@ -1,5 +1,5 @@
 //! Reads and writes the small files that storage nodes keep for the recovery of the metadata: the
-//! manifests of backups (`slips` in the protocol's paths), and the files of the journal.
+//! manifests of backups (`manifest_stores` in the protocol's paths), and the files of the journal.
 
 use std::io;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl RemoteStore {
 
     /// Returns the backup manifest stores of all nodes' drives. Must be called within a runtime,
     /// and the stores must be used on blocking threads.
-    pub fn slips(&self) -> Vec<Arc<dyn FileStore>> {
+    pub fn manifest_stores(&self) -> Vec<Arc<dyn FileStore>> {
         let states = Arc::clone(&self.shared.drive_states.read());
         let drives = states.drives.iter().map(|drive| NodeFileStore {
             store: self.clone(),
@@ -159,7 +159,7 @@ fn to_io_error(error: RequestError, node: &str) -> io::Error {
         RequestError::Failed(failure) => {
             io::Error::other(format!("node {node} returned {failure:?}"))
         }
-        RequestError::Unreached(error) => io::Error::other(error),
+        RequestError::NodeUnreachable(error) => io::Error::other(error),
     }
 }
 

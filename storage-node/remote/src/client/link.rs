@@ -16,7 +16,7 @@ use holdfast_net::client::{Connector, DirectBody};
 pub use holdfast_net::node_address::{NodeAddress, NodeAddressError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::mark::Epoch;
-use holdfast_types::release::{OLDEST_PEER, OURS, at_least};
+use holdfast_types::release::{CURRENT_RELEASE, OLDEST_PEER, at_least};
 use holdfast_types::{DriveId, RoundTrip, StoreError};
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
@@ -36,14 +36,14 @@ use super::request_body::OutgoingBody;
 use super::round_trips::RoundTrips;
 use super::{Member, RequestError};
 use crate::message::{
-    ASSESSES, DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
+    ASSESSMENT_QUERY, DELETE_TTL, EXPIRES_AT, Failure, NodeView, PROTOCOL, SENT, io_error,
 };
 use crate::server::EPOCH;
 
 /// A node gave no response, or an unusable one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("node {node} at {address} {reason}")]
-pub struct Unreached {
+pub struct NodeUnreachable {
     node: String,
     address: String,
     reason: String,
@@ -136,7 +136,7 @@ impl Link {
     }
 
     /// Returns the connection pools. They are replaced after a change of certificates.
-    fn pools(&self) -> Result<Arc<Pools>, Unreached> {
+    fn pools(&self) -> Result<Arc<Pools>, NodeUnreachable> {
         let generation = self.peers.generation();
         let mut pool = self.pool.lock();
         if let Some((pool_generation, pool)) = &*pool
@@ -164,7 +164,7 @@ impl Link {
         &self.member.name
     }
 
-    pub(super) fn is_to(&self, member: &Member) -> bool {
+    pub(super) fn is_for_member(&self, member: &Member) -> bool {
         self.member == *member
     }
 
@@ -222,7 +222,7 @@ impl Link {
     pub(super) async fn add_deadline_headers(
         &self,
         headers: &mut HeaderMap,
-    ) -> Result<(), Unreached> {
+    ) -> Result<(), NodeUnreachable> {
         let known = self.poll_state.lock().clock;
         let clock = match known {
             Some(clock) => clock,
@@ -235,8 +235,8 @@ impl Link {
             SENT,
             clock.after(clock.requested_at.elapsed() + CLOCK_ROUNDING),
         );
-        let wanted_for = clock.received_at.elapsed() + DELETE_WANTED_FOR;
-        headers.insert(WANTED_UNTIL, clock.after(wanted_for));
+        let time_to_live = clock.received_at.elapsed() + DELETE_TTL;
+        headers.insert(EXPIRES_AT, clock.after(time_to_live));
         Ok(())
     }
 
@@ -254,7 +254,7 @@ impl Link {
     }
 
     /// Whether the last poll succeeded, so that the state of the node's drives is current.
-    pub(super) fn has_responded(&self) -> bool {
+    pub(super) fn last_poll_succeeded(&self) -> bool {
         self.poll_state.lock().failed == 0
     }
 
@@ -285,12 +285,16 @@ impl Link {
         self.poll_state.lock().view.clone()
     }
 
-    pub(super) async fn request_status(&self) -> Result<NodeView, Unreached> {
-        let started = timeout(POLL_TIMEOUT, self.read_json(&format!("node?{ASSESSES}"))).await;
+    pub(super) async fn request_status(&self) -> Result<NodeView, NodeUnreachable> {
+        let started = timeout(
+            POLL_TIMEOUT,
+            self.read_json(&format!("node?{ASSESSMENT_QUERY}")),
+        )
+        .await;
         let view: NodeView = started.map_err(|_| self.timed_out(POLL_TIMEOUT))??;
         if !at_least(&view.version, OLDEST_PEER) {
             Err(self.unreached(format!(
-                "runs release {}, which is older than {OLDEST_PEER}: restart it with release {OURS}",
+                "runs release {}, which is older than {OLDEST_PEER}: restart it with release {CURRENT_RELEASE}",
                 view.version
             )))
         } else if view.node == self.member.name {
@@ -307,7 +311,7 @@ impl Link {
     pub(super) async fn read_json<T: DeserializeOwned>(
         &self,
         endpoint: &str,
-    ) -> Result<T, Unreached> {
+    ) -> Result<T, NodeUnreachable> {
         let path = format!("/v{PROTOCOL}/{endpoint}");
         let response = self
             .send(Method::GET, &path, |_| {}, OutgoingBody::empty())
@@ -320,7 +324,7 @@ impl Link {
         &self,
         endpoint: &str,
         message: &impl Serialize,
-    ) -> Result<T, Unreached> {
+    ) -> Result<T, NodeUnreachable> {
         let message = serde_json::to_vec(message).expect("messages are maps with text keys");
         let path = format!("/v{PROTOCOL}/{endpoint}");
         let sent = OutgoingBody::Buffered(message.into());
@@ -350,7 +354,7 @@ impl Link {
                 })
             }
             Err(RequestError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
-            Err(RequestError::Unreached(error)) => Err(StoreError::Unavailable {
+            Err(RequestError::NodeUnreachable(error)) => Err(StoreError::Unavailable {
                 drive,
                 state: holdfast_types::DriveState::NotResponding,
                 reason: error.to_string(),
@@ -361,9 +365,9 @@ impl Link {
     async fn json<T: DeserializeOwned>(
         &self,
         response: Result<Response<Incoming>, RequestError>,
-    ) -> Result<T, Unreached> {
+    ) -> Result<T, NodeUnreachable> {
         let response = response.map_err(|error| match error {
-            RequestError::Unreached(error) => error,
+            RequestError::NodeUnreachable(error) => error,
             RequestError::Failed(Failure::Invalid { message }) => {
                 self.unreached(format!("says: {message}"))
             }
@@ -388,7 +392,7 @@ impl Link {
             DEADLINE,
             self.send_without_timeout(method, path, headers, body),
         );
-        let late = |_| RequestError::Unreached(self.timed_out(DEADLINE));
+        let late = |_| RequestError::NodeUnreachable(self.timed_out(DEADLINE));
         started.await.map_err(late)?
     }
 
@@ -408,15 +412,18 @@ impl Link {
         let request = Request::from_parts(self.signed(head, path), body);
         let pool = self
             .pools()
-            .map_err(RequestError::Unreached)?
+            .map_err(RequestError::NodeUnreachable)?
             .for_path(path);
-        let response = self.unless_unresponsive(pool.request(request)).await?;
+        let response = self.cancel_if_unresponsive(pool.request(request)).await?;
         if response.status().is_success() {
             return Ok(response);
         }
         let status = response.status();
         let body = self.read_body(response.into_body()).await;
-        Err(failure(status, &body.map_err(RequestError::Unreached)?))
+        Err(failure(
+            status,
+            &body.map_err(RequestError::NodeUnreachable)?,
+        ))
     }
 
     /// Call before a read that may be the first of many. If the node is far, this opens connections
@@ -436,12 +443,12 @@ impl Link {
         headers: impl FnOnce(&mut HeaderMap),
     ) -> Result<Option<Response<DirectBody>>, RequestError> {
         let head = self.signed(self.head(Method::GET, headers), path);
-        let pool = Arc::clone(&self.pools().map_err(RequestError::Unreached)?.reads);
-        let response = timeout(DEADLINE, self.unless_unresponsive(pool.get(&head))).await;
-        match response.map_err(|_| RequestError::Unreached(self.timed_out(DEADLINE)))?? {
+        let pool = Arc::clone(&self.pools().map_err(RequestError::NodeUnreachable)?.reads);
+        let response = timeout(DEADLINE, self.cancel_if_unresponsive(pool.get(&head))).await;
+        match response.map_err(|_| RequestError::NodeUnreachable(self.timed_out(DEADLINE)))?? {
             Some(mut response) if !response.status().is_success() => {
                 let mut body = vec![0; response.body().remaining_bytes().min(MAX_JSON_BYTES)];
-                self.unless_unresponsive(response.body_mut().read_exact(&mut body))
+                self.cancel_if_unresponsive(response.body_mut().read_exact(&mut body))
                     .await?;
                 Err(failure(response.status(), &body))
             }
@@ -471,7 +478,7 @@ impl Link {
         head
     }
 
-    async fn unless_unresponsive<T, E: std::error::Error>(
+    async fn cancel_if_unresponsive<T, E: std::error::Error>(
         &self,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, RequestError> {
@@ -483,22 +490,22 @@ impl Link {
                 Err(self.unreached("has stopped responding"))
             }
         };
-        response.map_err(RequestError::Unreached)
+        response.map_err(RequestError::NodeUnreachable)
     }
 
-    async fn read_body(&self, body: Incoming) -> Result<Bytes, Unreached> {
+    async fn read_body(&self, body: Incoming) -> Result<Bytes, NodeUnreachable> {
         let body = Limited::new(body, MAX_JSON_BYTES).collect().await;
         let body =
             body.map_err(|error| self.unreached(format!("closed the connection: {error}")))?;
         Ok(body.to_bytes())
     }
 
-    fn timed_out(&self, after: Duration) -> Unreached {
+    fn timed_out(&self, after: Duration) -> NodeUnreachable {
         self.unreached(format!("did not respond within {} s", after.as_secs()))
     }
 
-    fn unreached(&self, reason: impl ToString) -> Unreached {
-        Unreached {
+    fn unreached(&self, reason: impl ToString) -> NodeUnreachable {
+        NodeUnreachable {
             node: self.member.name.clone(),
             address: self.member.address.to_string(),
             reason: reason.to_string(),

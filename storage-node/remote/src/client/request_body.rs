@@ -16,7 +16,7 @@ pub(super) enum OutgoingBody {
     /// A body that is streamed as it is produced.
     Streamed {
         batches: mpsc::Receiver<Batch>,
-        left: u64,
+        remaining_bytes: u64,
     },
 }
 
@@ -33,7 +33,10 @@ impl OutgoingBody {
 
     /// Creates a streamed body of `len` bytes.
     pub(super) const fn streamed(batches: mpsc::Receiver<Batch>, len: u64) -> Self {
-        Self::Streamed { batches, left: len }
+        Self::Streamed {
+            batches,
+            remaining_bytes: len,
+        }
     }
 }
 
@@ -48,10 +51,15 @@ impl Body for OutgoingBody {
         let mut batch = Batch::default();
         match &mut *self {
             Self::Buffered(bytes) => batch.push(std::mem::take(bytes)),
-            Self::Streamed { left: 0, .. } => {}
-            Self::Streamed { batches, left } => {
+            Self::Streamed {
+                remaining_bytes: 0, ..
+            } => {}
+            Self::Streamed {
+                batches,
+                remaining_bytes,
+            } => {
                 batch = ready!(batches.poll_recv(cx)).ok_or(WriteAborted)?;
-                *left = left.saturating_sub(batch.remaining() as u64);
+                *remaining_bytes = remaining_bytes.saturating_sub(batch.remaining() as u64);
             }
         }
         Poll::Ready(batch.has_remaining().then(|| Ok(Frame::data(batch))))
@@ -60,14 +68,18 @@ impl Body for OutgoingBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Buffered(bytes) => bytes.is_empty(),
-            Self::Streamed { left, .. } => *left == 0,
+            Self::Streamed {
+                remaining_bytes, ..
+            } => *remaining_bytes == 0,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         SizeHint::with_exact(match self {
             Self::Buffered(bytes) => bytes.len() as u64,
-            Self::Streamed { left, .. } => *left,
+            Self::Streamed {
+                remaining_bytes, ..
+            } => *remaining_bytes,
         })
     }
 }

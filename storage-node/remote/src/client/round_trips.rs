@@ -12,7 +12,7 @@ const SAMPLES: usize = 16;
 const BUSY_BYTES: u64 = 1 << 20;
 const BUSY_REQUESTS_PER_SAMPLE: u32 = 32;
 /// From this round-trip time on, connections are opened in advance.
-const FAR: Duration = Duration::from_millis(10);
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// The latest round trips to one node.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl RoundTrips {
     /// Whether the node is far. The first sample includes a handshake, so it is not enough on its
     /// own.
     pub(super) fn is_far(&self) -> bool {
-        self.samples.len() > 1 && self.shortest() >= Some(FAR)
+        self.samples.len() > 1 && self.shortest() >= Some(FAR_ROUND_TRIP)
     }
 }
 

@@ -32,14 +32,14 @@ use super::request_body::OutgoingBody;
 use crate::frame::{FrameError, Frames, checksum};
 use crate::message::PROTOCOL;
 use crate::spool::{
-    CLAIM_TIMEOUT, CLAIMED, HERE, LONGEST_WAIT, Lookup, Renewal, block_number, mix,
+    CACHED, CLAIM_TIMEOUT, CLAIMED, Lookup, MAX_LOOKUP_WAIT, Renewal, block_number, mix,
 };
 
 const RENEW_EVERY: Duration = Duration::from_millis(250);
 const _: () = assert!(4 * RENEW_EVERY.as_millis() <= CLAIM_TIMEOUT.as_millis());
 
 /// How long a node may send nothing to this process before it counts as failed. A lookup that waits
-/// for another reader's claim gets `LONGEST_WAIT` in addition.
+/// for another reader's claim gets `MAX_LOOKUP_WAIT` in addition.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
 /// Timeout for one request to a node that keeps delivering. Many readers of one chunk share that
@@ -137,11 +137,11 @@ impl Spool for RemoteSpool {
             wait,
         };
         let silence = match wait {
-            Wait::ForFirst => MAX_SILENCE + LONGEST_WAIT,
+            Wait::ForFirst => MAX_SILENCE + MAX_LOOKUP_WAIT,
             Wait::No => MAX_SILENCE,
         };
         let request = claim.node.look_up(blob, &lookup);
-        let found = claim.node.unless_failing(silence, request).await?;
+        let found = claim.node.with_failure_detection(silence, request).await?;
         claim.is_held = found.contains(&Spooled::Claimed);
         if claim.is_held {
             claim
@@ -164,7 +164,7 @@ impl SpoolNode {
     /// Runs a request. If it fails, or the node sends this process nothing for `silence`, the node
     /// is skipped for `COOLDOWN`. A node that is only busy is waited for, up to `DEADLINE`.
     /// Skipping it would make each of its readers fetch the same blocks from the other region.
-    async fn unless_failing<T>(
+    async fn with_failure_detection<T>(
         &self,
         silence: Duration,
         request: impl Future<Output = Option<T>>,
@@ -211,7 +211,7 @@ impl SpoolNode {
             .zip(&lookup.blocks)
         {
             found.push(match state {
-                HERE => match frames.block(block_number(blob, extent.offset), extent.len as usize).await {
+                CACHED => match frames.block(block_number(blob, extent.offset), extent.len as usize).await {
                     Ok(block) => Spooled::Here(block),
                     Err(error) => {
                         if matches!(error, FrameError::Corrupted(_)) {
@@ -328,7 +328,10 @@ impl Claim for RemoteClaim {
         tokio::spawn(async move {
             let _until_done = memory;
             let upload = self.node.upload(self.blob, self.id, blocks);
-            let stored = self.node.unless_failing(2 * MAX_SILENCE, upload).await;
+            let stored = self
+                .node
+                .with_failure_detection(2 * MAX_SILENCE, upload)
+                .await;
             self.is_held &= stored.is_none();
             drop(self);
         });

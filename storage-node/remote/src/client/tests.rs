@@ -44,7 +44,7 @@ impl Served {
         limits: Limits,
     ) -> Self {
         let config = NodeConfig {
-            version: holdfast_types::release::OURS,
+            version: holdfast_types::release::CURRENT_RELEASE,
             region: Region::parse("local").unwrap(),
             folders: folders.iter().map(|it| machine.join(it)).collect(),
             may_share_disk: true,
@@ -102,10 +102,10 @@ async fn joined_as(peers: PeerIdentity, nodes: &[&Served], cluster: ClusterId) -
     for node in nodes {
         let view = store.ask(&node.member).await.unwrap();
         let folders = view.new_folders.clone();
-        let made = store.take_folders(&node.member, cluster, folders.clone());
+        let made = store.format_folders(&node.member, cluster, folders.clone());
         let made = made.await.unwrap();
         assert_eq!(made.len(), folders.len());
-        let again = store.take_folders(&node.member, cluster, folders);
+        let again = store.format_folders(&node.member, cluster, folders);
         let ids = |drives: &[Drive]| drives.iter().map(|it| it.id).collect::<Vec<_>>();
         assert_eq!(ids(&again.await.unwrap()), ids(&made));
         members.nodes.push(node.member.clone());
@@ -153,7 +153,7 @@ async fn a_node_that_was_away_is_asked_again_before_its_drives_are_missed() {
     assert!(!store.may_be_lost(drive), "another process reaches it");
 
     let node = Served::start("n1", folder.path(), &address.to_string()).await;
-    store.look_again().await;
+    store.probe_offline_drives().await;
     assert_eq!(store.drives()[0].state, DriveState::Online);
     assert_eq!(sample.read(&store, drive).await.unwrap(), sample.whole());
     assert_eq!(node.node.view().cluster, Some(cluster));
@@ -317,7 +317,10 @@ async fn a_disk_of_another_cluster_keeps_none_in_other_folders_from_being_opened
     let node = Served::with_folders("n1", here, &folders, "127.0.0.1:0").await;
     let store = RemoteStore::new(PeerIdentity::loopback_only());
     let last = vec![here.join("3").display().to_string()];
-    store.take_folders(&node.member, ours, last).await.unwrap();
+    store
+        .format_folders(&node.member, ours, last)
+        .await
+        .unwrap();
     for (disk, folder) in [(foreign, "1"), (own, "2")] {
         std::fs::rename(disk.join("1"), here.join(folder)).unwrap();
     }
@@ -344,7 +347,7 @@ async fn a_node_makes_drives_of_what_it_offers_and_of_nothing_else() {
     let member = node.member.clone();
     let take = async |cluster, folder: &str| {
         let folders = vec![folder.to_owned()];
-        store.take_folders(&member, cluster, folders).await
+        store.format_folders(&member, cluster, folders).await
     };
     let cluster = ClusterId::generate();
     let elsewhere = folder.path().display().to_string();
@@ -380,7 +383,7 @@ async fn another_drive_takes_the_folder_of_one_that_was_wiped() {
         removed.unwrap();
     }
     // The node has not yet noticed that the drive was wiped.
-    let taken = store.take_folders(&node.member, cluster, vec![wiped.path.clone()]);
+    let taken = store.format_folders(&node.member, cluster, vec![wiped.path.clone()]);
     let taken = taken.await.unwrap();
     assert_eq!(taken.len(), 1);
     assert_ne!(taken[0].id, wiped.id);

@@ -24,7 +24,7 @@ use crate::frame::{COMMIT, checksum, write_len};
 use crate::message::{describe, fragment_path, io_error};
 
 /// Number of batches queued for the network, in addition to the one being sent.
-const QUEUE: usize = 1;
+const QUEUED_BATCHES: usize = 1;
 
 /// The first blocks are sent unbatched, so that a rejection arrives while the put can still choose
 /// another drive.
@@ -134,7 +134,7 @@ impl RemoteWriter {
         header: FragmentHeader,
         extra_headers: HeaderMap,
     ) -> Self {
-        let (batches, receiver) = mpsc::channel(QUEUE);
+        let (batches, receiver) = mpsc::channel(QUEUED_BATCHES);
         let body = OutgoingBody::streamed(receiver, write_len(&header));
         let described = header.clone();
         let response =

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
 
-use crate::message::{DELETE_WANTED_FOR, Failure, GENERATION, SENT, WANTED_UNTIL};
+use crate::message::{DELETE_TTL, EXPIRES_AT, Failure, GENERATION, SENT};
 
 /// The fences of a node's drives, and the node's clock.
 pub(crate) struct Fences {
@@ -50,8 +50,9 @@ struct RecentWrites {
 impl RecentWrites {
     fn record(&mut self, fragment: (DriveId, FragmentId), now_ms: u64) {
         // A delete that is older than this is rejected as expired anyway.
-        let kept_for = 2 * DELETE_WANTED_FOR.as_millis() as u64;
-        while let Some((at_ms, oldest)) = self.order.pop_front_if(|it| it.0 + kept_for < now_ms) {
+        let retention_ms = 2 * DELETE_TTL.as_millis() as u64;
+        while let Some((at_ms, oldest)) = self.order.pop_front_if(|it| it.0 + retention_ms < now_ms)
+        {
             if self.at_ms.get(&oldest) == Some(&at_ms) {
                 self.at_ms.remove(&oldest);
             }
@@ -118,7 +119,7 @@ impl Fences {
         head: &Parts,
     ) -> Result<Option<DeleteGuard>, Failure> {
         if head.method == Method::DELETE {
-            self.refuse_late(head)?;
+            self.reject_expired(head)?;
         }
         let Some(generation) = parse_number(head, GENERATION)? else {
             return Ok(None);
@@ -133,7 +134,7 @@ impl Fences {
             Method::DELETE => {
                 let highest = fence.read_owned().await;
                 // Check under the lock, so that a new write waits until this delete has ended.
-                self.refuse_older(drive, fragment, head)?;
+                self.reject_stale_delete(drive, fragment, head)?;
                 if let Some(highest) = *highest
                     && generation < highest
                 {
@@ -165,8 +166,8 @@ impl Fences {
         }
     }
 
-    fn refuse_late(&self, head: &Parts) -> Result<(), Failure> {
-        match parse_node_time(head, WANTED_UNTIL)? {
+    fn reject_expired(&self, head: &Parts) -> Result<(), Failure> {
+        match parse_node_time(head, EXPIRES_AT)? {
             Some((session, until_ms)) if session != self.session || self.clock().1 > until_ms => {
                 Err(Failure::invalid("the request arrived after its deadline"))
             }
@@ -175,7 +176,7 @@ impl Fences {
     }
 
     /// Rejects a delete that was sent before the fragment that it would remove was written.
-    fn refuse_older(
+    fn reject_stale_delete(
         &self,
         drive: DriveId,
         fragment: Option<&FragmentId>,
@@ -260,9 +261,9 @@ mod tests {
     async fn a_delete_that_comes_late_or_was_for_an_earlier_start_is_refused() {
         let fences = Fences::new(7);
         let refused = |until: &str| {
-            let request = Request::delete("/").header(WANTED_UNTIL, until).body(());
+            let request = Request::delete("/").header(EXPIRES_AT, until).body(());
             fences
-                .refuse_late(&request.unwrap().into_parts().0)
+                .reject_expired(&request.unwrap().into_parts().0)
                 .is_err()
         };
         tokio::time::advance(std::time::Duration::from_secs(10)).await;

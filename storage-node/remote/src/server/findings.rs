@@ -44,11 +44,11 @@ impl Findings {
         self.acknowledged.notify_waiters();
     }
 
-    async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<(), ReportFailed> {
+    async fn wait_until(&self, condition: impl Fn() -> bool) -> Result<(), ReportFailed> {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let change = self.acknowledged.notified();
-            if holds() {
+            if condition() {
                 return Ok(());
             }
             let change = tokio::time::timeout_at(deadline, change).await;
@@ -66,7 +66,7 @@ impl ScrubReport for Findings {
         fragment: &FragmentId,
         finding: Finding,
     ) -> Result<(), ReportFailed> {
-        self.wait_until(|| self.waiting.lock().len() < BATCH)
+        self.wait_until(|| self.waiting.lock().len() < MAX_QUEUED)
             .await?;
         self.waiting.lock().insert(BadFragment {
             drive,
@@ -84,7 +84,7 @@ impl ScrubReport for Findings {
 
 /// A scrub waits while this many findings are queued. A worker records them in one transaction.
 /// Concurrent scrubs may each exceed the limit by one.
-const BATCH: usize = 500;
+const MAX_QUEUED: usize = 500;
 /// How long a scrub waits for a worker to collect the findings. It then repeats its step.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -101,14 +101,18 @@ mod tests {
             let fragment = format!("{}.north.1.0", BlobId::generate()).parse().unwrap();
             findings.bad(drive, &fragment, Finding::Corrupt).await
         };
-        for _ in 0..BATCH {
+        for _ in 0..MAX_QUEUED {
             report().await.unwrap();
         }
         assert!(report().await.is_err());
         let mut other = findings.all().remove(0);
         other.is_missing = true;
         findings.acknowledge(vec![other]);
-        assert_eq!(findings.all().len(), BATCH, "another finding was noted");
+        assert_eq!(
+            findings.all().len(),
+            MAX_QUEUED,
+            "another finding was noted"
+        );
 
         let (reported, ()) = tokio::join!(report(), async { findings.acknowledge(findings.all()) });
         assert_eq!((reported, findings.all().len()), (Ok(()), 1));

@@ -54,7 +54,7 @@ pub(super) fn cluster_of(drives: &[DriveFolder]) -> Option<ClusterId> {
 
 /// Formats a new folder as a drive. The drive keeps the configured path, without resolving symbolic
 /// links. `others` are the node's other drives.
-pub(super) async fn make_drive(
+pub(super) async fn format_folder(
     folder: &Path,
     cluster: ClusterId,
     others: Vec<Drive>,

@@ -60,19 +60,19 @@ pub enum NodeError {
     },
     /// The folder is not configured, or is already a drive.
     #[error("{0} is not an unused drive folder of this node")]
-    NotOffered(String),
+    NotNewFolder(String),
     /// The store could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The folder can't be a drive.
     #[error("{0}")]
-    NotMade(String),
+    UnusableFolder(String),
 }
 
 /// A running storage node and its drives.
 pub struct Node {
     config: NodeConfig,
-    opened: RwLock<Option<Opened>>,
+    opened: RwLock<Option<OpenStore>>,
     pub(crate) findings: Arc<Findings>,
     pub(super) fences: Arc<Fences>,
     pub(super) spool: Spool,
@@ -85,14 +85,14 @@ pub struct Node {
     /// See [`NodeView::unreadable_folders`].
     unreadable_folders: Mutex<BTreeMap<String, String>>,
     /// Serializes changes to the set of drives.
-    changing: tokio::sync::Mutex<()>,
+    drive_set_lock: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
 /// The drives, once the node belongs to a cluster.
 #[derive(Clone)]
-struct Opened {
+struct OpenStore {
     cluster: ClusterId,
     store: Arc<LocalStore>,
 }
@@ -119,7 +119,7 @@ impl Node {
             unopened: Mutex::default(),
             unreadable_folders: Mutex::default(),
             file_systems: FileSystems::default(),
-            changing: tokio::sync::Mutex::new(()),
+            drive_set_lock: tokio::sync::Mutex::new(()),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
@@ -205,12 +205,12 @@ impl Node {
 
     /// Formats new folders, and folders whose drive has disappeared, as drives. Repeating the call
     /// returns the same drives.
-    pub(super) async fn take_folders(
+    pub(super) async fn format_folders(
         &self,
         cluster: ClusterId,
         folders: Vec<String>,
     ) -> Result<Vec<Drive>, NodeError> {
-        let _guard = self.changing.lock().await;
+        let _guard = self.drive_set_lock.lock().await;
         let has_drives = self.unopened.lock().iter().any(|it| it.cluster == cluster);
         if has_drives && self.opened().is_none() {
             self.open_store(cluster).await?;
@@ -219,9 +219,9 @@ impl Node {
         let folders: Vec<PathBuf> = folders.into_iter().map(PathBuf::from).collect();
         for folder in &folders {
             if !self.config.folders.contains(folder) {
-                return Err(NodeError::NotOffered(folder.display().to_string()));
+                return Err(NodeError::NotNewFolder(folder.display().to_string()));
             }
-            if let Some(Opened { cluster: ours, .. }) = self.opened()
+            if let Some(OpenStore { cluster: ours, .. }) = self.opened()
                 && ours != cluster
             {
                 return Err(NodeError::OtherCluster {
@@ -236,7 +236,7 @@ impl Node {
                 others.retain(|other| Path::new(&other.path) != folder);
                 let may_share_disk = self.config.may_share_disk;
                 let formatted =
-                    folders::make_drive(folder, cluster, others, may_share_disk).await?;
+                    folders::format_folder(folder, cluster, others, may_share_disk).await?;
                 if let (Some(before), Some(store)) = (before, self.store()) {
                     store.remove(before.id).await;
                 }
@@ -275,8 +275,8 @@ impl Node {
         }
         let store = LocalStore::open(cluster, Vec::new(), self.config.store.clone()).await?;
         let store = Arc::new(store);
-        store.count_time();
-        let opened = Opened {
+        store.start_timeout_clock();
+        let opened = OpenStore {
             cluster,
             store: Arc::clone(&store),
         };
@@ -338,7 +338,7 @@ impl Node {
         *self.unopened.lock() = unopened.map(DriveFolder::unopened).collect();
         let Some(cluster) = cluster else {
             for folder in &found {
-                self.warn_once(&folder.path, &UNDECIDED);
+                self.warn_once(&folder.path, &AMBIGUOUS_CLUSTER);
             }
             return Ok(());
         };
@@ -357,7 +357,7 @@ impl Node {
                 path,
             };
             let store = self.open_store(cluster).await?;
-            if store.take_back(self.drive_config(&found)).await {
+            if store.reattach(self.drive_config(&found)).await {
                 self.start_drive_tasks(&store, &found);
             } else if store.move_to(found.id, &found.path) {
                 tracing::info!(drive = %found.id, path = %found.path.display(), "found a drive at a new path");
@@ -380,7 +380,7 @@ impl Node {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             {
-                let _guard = self.changing.lock().await;
+                let _guard = self.drive_set_lock.lock().await;
                 if let Err(error) = self.open_new().await {
                     self.warn_once(Path::new("a folder is left alone"), &error);
                 }
@@ -407,7 +407,7 @@ impl Node {
     async fn refresh(&self) {
         if let Some(store) = self.store() {
             store.refresh().await;
-            self.file_systems.learn(&store.drives()).await;
+            self.file_systems.sync_with_drives(&store.drives()).await;
         }
     }
 
@@ -435,7 +435,7 @@ impl Node {
         drives.find(|drive| Path::new(&drive.path) == folder)
     }
 
-    fn opened(&self) -> Option<Opened> {
+    fn opened(&self) -> Option<OpenStore> {
         let opened = self.opened.read();
         opened.clone()
     }
@@ -452,10 +452,10 @@ async fn is_in_place(drive: Option<&Drive>) -> Result<bool, NodeError> {
 }
 
 pub(super) fn unusable_folder(error: impl ToString) -> NodeError {
-    NodeError::NotMade(error.to_string())
+    NodeError::UnusableFolder(error.to_string())
 }
 
-const UNDECIDED: &str = "this node has disks of several clusters: its own are opened when a gateway or \
+const AMBIGUOUS_CLUSTER: &str = "this node has disks of several clusters: its own are opened when a gateway or \
                          worker connects";
 /// Interval between drive checks, so a removed drive is detected within a second.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

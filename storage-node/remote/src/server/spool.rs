@@ -32,7 +32,7 @@ use self::index::{BlockState, Checksum, Index};
 use super::response_body::ResponseBody;
 use crate::frame::{CHECKSUM_LEN, Frames};
 use crate::message::{Failure, SpoolUsage};
-use crate::spool::{CLAIMED, HERE, LONGEST_WAIT, Lookup, PENDING, Renewal};
+use crate::spool::{CACHED, CLAIMED, Lookup, MAX_LOOKUP_WAIT, PENDING, Renewal};
 
 /// Maximum concurrent file operations. A hung drive can block at most this many threads.
 const THREADS: usize = 32;
@@ -77,7 +77,7 @@ impl Spool {
     fn count(&self, blocks: &[Extent], states: &[u8]) {
         for (block, state) in blocks.iter().zip(states) {
             let counter = match *state {
-                HERE => &self.hit_bytes,
+                CACHED => &self.hit_bytes,
                 CLAIMED => &self.miss_bytes,
                 _ => continue,
             };
@@ -120,7 +120,7 @@ impl Spool {
         check(&lookup.blocks)?;
         let deadline = Instant::now()
             + if lookup.wait == Wait::ForFirst {
-                LONGEST_WAIT
+                MAX_LOOKUP_WAIT
             } else {
                 Duration::ZERO
             };
@@ -160,7 +160,7 @@ impl Spool {
             }
         }
         let states = block_states.iter().map(|block_states| match block_states {
-            BlockState::Stored(_) if is_read => HERE,
+            BlockState::Stored(_) if is_read => CACHED,
             BlockState::Claimed => CLAIMED,
             BlockState::Stored(_) | BlockState::Pending => PENDING,
         });
@@ -236,9 +236,9 @@ fn check(blocks: &[Extent]) -> Result<(), Failure> {
     let is_block = |it: &Extent| {
         (1..=Layout::MAX_BLOCK_LEN).contains(&it.len) && it.chunk() == blocks[0].chunk()
     };
-    let follow =
+    let is_ordered =
         |pair: &[Extent]| pair[0].offset.saturating_add(pair[0].len.into()) <= pair[1].offset;
-    match !blocks.is_empty() && blocks.iter().all(is_block) && blocks.windows(2).all(follow) {
+    match !blocks.is_empty() && blocks.iter().all(is_block) && blocks.windows(2).all(is_ordered) {
         true => Ok(()),
         false => Err(Failure::invalid(
             "the blocks must be of one chunk, and in order",

@@ -27,7 +27,7 @@ pub(super) struct Medium {
     pub(super) operations: u64,
     pub(super) cut_at: Option<u64>,
     /// The power supply, if it is shared with other disks.
-    pub(super) fuse: Option<Arc<Fuse>>,
+    pub(super) fuse: Option<Arc<PowerSupply>>,
     pub(super) faults: Vec<Fault>,
     pub(super) locked: HashSet<u64>,
     /// Transfer accounting, present only for a hard disk.
@@ -40,12 +40,12 @@ pub(super) struct Medium {
 }
 
 /// A power supply shared by several disks. It fails after a total number of operations on them.
-pub(super) struct Fuse {
+pub(super) struct PowerSupply {
     /// The number of remaining operations plus one, or 0 after the power has failed.
     left: AtomicU64,
 }
 
-impl Fuse {
+impl PowerSupply {
     pub(super) const fn new(operations: u64) -> Self {
         Self {
             left: AtomicU64::new(operations.saturating_add(1)),
@@ -62,7 +62,7 @@ impl Fuse {
         taken.is_ok_and(|before| before > 1)
     }
 
-    fn is_blown(&self) -> bool {
+    fn has_failed(&self) -> bool {
         self.left.load(Ordering::SeqCst) == 0
     }
 }
@@ -149,7 +149,7 @@ impl Medium {
     }
 
     pub(super) fn is_powered(&self) -> bool {
-        self.powered && !self.fuse.as_ref().is_some_and(|fuse| fuse.is_blown())
+        self.powered && !self.fuse.as_ref().is_some_and(|fuse| fuse.has_failed())
     }
 
     /// Counts one operation. Returns `false` if the power fails during it.
@@ -278,10 +278,10 @@ impl Medium {
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        let mut named = HashSet::<u64>::new();
+        let mut linked_inodes = HashSet::<u64>::new();
         for node in self.nodes.values() {
             if let Node::Folder(folder) = node {
-                named.extend(folder.cached.values());
+                linked_inodes.extend(folder.cached.values());
             }
         }
         let pages = |node: &Node| match node {
@@ -291,7 +291,7 @@ impl Medium {
         let used: usize = self
             .nodes
             .iter()
-            .filter(|(inode, _)| named.contains(inode))
+            .filter(|(inode, _)| linked_inodes.contains(inode))
             .map(|(_, n)| pages(n))
             .sum();
         (used * PAGE) as u64
@@ -371,7 +371,7 @@ impl Medium {
     }
 
     /// Reads clean pages from the disk again.
-    pub(super) fn forget_clean(&mut self, inode: u64) -> io::Result<()> {
+    pub(super) fn evict_clean_pages(&mut self, inode: u64) -> io::Result<()> {
         let file = self.file(inode)?;
         if !file.len_dirty {
             file.cached.resize(file.durable.len(), 0);
@@ -416,7 +416,7 @@ impl Medium {
     }
 
     pub(super) fn power_cycle(&mut self, survival: Survival) {
-        let mut choice = Choice::new(survival);
+        let mut choice = SurvivalChooser::new(survival);
         let mut inodes: Vec<u64> = self.nodes.keys().copied().collect();
         inodes.sort_unstable();
         for inode in inodes {
@@ -440,7 +440,7 @@ impl Medium {
 }
 
 impl FileNode {
-    fn apply_power_cut(&mut self, choice: &mut Choice) {
+    fn apply_power_cut(&mut self, choice: &mut SurvivalChooser) {
         let mut bytes = std::mem::take(&mut self.durable);
         if self.len_dirty && choice.survives() {
             bytes.resize(self.cached.len(), 0);
@@ -462,7 +462,7 @@ impl FileNode {
 }
 
 impl FolderNode {
-    fn apply_power_cut(&mut self, choice: &mut Choice) {
+    fn apply_power_cut(&mut self, choice: &mut SurvivalChooser) {
         let names: BTreeSet<String> = self
             .durable
             .keys()
@@ -487,14 +487,14 @@ impl FolderNode {
 }
 
 /// Decides which unsynced changes survive a power cut.
-struct Choice {
+struct SurvivalChooser {
     survival: Survival,
     state: u64,
     page_survives: bool,
     torn: bool,
 }
 
-impl Choice {
+impl SurvivalChooser {
     fn new(survival: Survival) -> Self {
         let state = if let Survival::Random(seed) = survival {
             seed

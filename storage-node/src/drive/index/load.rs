@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::run::{damaged, read_exact};
-use super::{INDEX, IndexWriter, Owner};
+use super::{INDEX, IndexOwner, IndexWriter};
 use crate::drive::usage::Segment;
 use crate::failure::{Context, Failure, Op};
 use crate::format::checkpoint::{self, Checkpoint};
@@ -14,7 +14,7 @@ use crate::format::run::RunId;
 use crate::staged::{STAGING, Tree};
 
 /// An index as of its checkpoint.
-pub(in crate::drive) struct Loaded {
+pub(in crate::drive) struct LoadedIndex {
     pub(in crate::drive) writer: IndexWriter,
     pub(in crate::drive) checkpoint: Checkpoint,
     pub(in crate::drive) segments: BTreeMap<u64, Segment>,
@@ -22,10 +22,10 @@ pub(in crate::drive) struct Loaded {
     unused: Vec<String>,
 }
 
-impl Loaded {
+impl LoadedIndex {
     /// Syncs the checkpoint and its runs, because their writer may have been killed. Then removes
     /// older checkpoints and unused runs.
-    pub(in crate::drive) fn tidy(&self, tree: &Tree) -> Result<(), Failure> {
+    pub(in crate::drive) fn clean_up(&self, tree: &Tree) -> Result<(), Failure> {
         tree.sync_folder(INDEX)?;
         tree.sync_folder(STAGING)?;
         let older = checkpoints(tree)?.into_iter();
@@ -37,7 +37,7 @@ impl Loaded {
 }
 
 /// Opens the newest checkpoint and its runs. `None` if the drive has no checkpoint.
-pub(in crate::drive) fn load(owner: &Owner) -> Result<Option<Loaded>, Failure> {
+pub(in crate::drive) fn load(owner: &IndexOwner) -> Result<Option<LoadedIndex>, Failure> {
     let Some(newest) = checkpoints(&owner.tree)?.into_iter().max() else {
         return Ok(None);
     };
@@ -55,19 +55,19 @@ pub(in crate::drive) fn load(owner: &Owner) -> Result<Option<Loaded>, Failure> {
         .collect();
     // A merged run comes before the runs that it replaces.
     ids.sort_unstable_by_key(|id| (id.first, u64::MAX - id.last));
-    let (mut runs, mut unused, mut reached) = (Vec::new(), Vec::new(), 0);
+    let (mut runs, mut unused, mut last_loaded_flush) = (Vec::new(), Vec::new(), 0);
     for id in ids {
-        if id.first == reached + 1 && id.last <= newest {
+        if id.first == last_loaded_flush + 1 && id.last <= newest {
             runs.push(owner.open_run(id)?);
-            reached = id.last;
+            last_loaded_flush = id.last;
         } else {
             unused.push(id.file_name());
         }
     }
-    if reached != newest {
+    if last_loaded_flush != newest {
         return Err(damaged(INDEX));
     }
-    Ok(Some(Loaded {
+    Ok(Some(LoadedIndex {
         writer: IndexWriter::resume(owner.clone(), &checkpoint, runs),
         checkpoint,
         segments,

@@ -23,12 +23,12 @@ impl Source {
 }
 
 /// A merging iterator over runs and recent entries.
-pub(super) struct Merged {
+pub(super) struct MergeIterator {
     /// The sources that have not ended, newest first, each with its next entry.
     sources: Vec<(Entry, Source)>,
 }
 
-impl Merged {
+impl MergeIterator {
     /// `runs` are oldest first, and older than `recent`, whose keys are all above `after`.
     pub(super) fn new(
         recent: Vec<Entry>,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::INDEX;
 use crate::disk::{DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
-use crate::format::run::{Entry, Key, RunId, Shape, Slot, TRAILER_LEN};
-use crate::staged::{Staged, Tree};
+use crate::format::run::{Entry, Key, RunId, RunShape, Slot, TRAILER_LEN};
+use crate::staged::{StagedFile, Tree};
 
 /// Maximum number of pages that a cursor reads at once. It starts with one, so that a short listing
 /// stays cheap.
@@ -20,7 +20,7 @@ const SYNC_BYTES: u64 = 16 << 20;
 
 /// An open run. It stays readable after its file is removed.
 pub(super) struct Run {
-    pub(super) shape: Shape,
+    pub(super) shape: RunShape,
     file: Arc<dyn DiskFile>,
     path: String,
     /// The fences (the first key of each page, and the last key), the Bloom filter and the trailer.
@@ -38,10 +38,10 @@ impl Run {
         let mut trailer = [0; TRAILER_LEN];
         let trailer_at = len.saturating_sub(TRAILER_LEN as u64);
         read_exact(&*file, &path, &mut trailer, trailer_at)?;
-        let shape = Shape::decode(id, &trailer, len).ok_or_else(|| damaged(&path))?;
+        let shape = RunShape::decode(id, &trailer, len).ok_or_else(|| damaged(&path))?;
         let mut tail = vec![0; (len - shape.tail().start) as usize];
         read_exact(&*file, &path, &mut tail, shape.tail().start)?;
-        if !shape.is_tail(&tail) {
+        if !shape.verify_tail(&tail) {
             return Err(damaged(&path));
         }
         let mut run = Self {
@@ -113,7 +113,7 @@ impl Run {
         }
         read_exact(&*self.file, &self.path, pages, first * PAGE as u64)?;
         let mut numbered = (first..).zip(pages.chunks(PAGE));
-        match numbered.all(|(number, page)| self.shape.id.is_page(number, page)) {
+        match numbered.all(|(number, page)| self.shape.id.verify_page(number, page)) {
             true => Ok(()),
             false => Err(damaged(&self.path)),
         }
@@ -204,8 +204,8 @@ impl Cursor {
 
 /// A run that is being written.
 pub(super) struct RunWriter {
-    pub(super) shape: Shape,
-    staged: Staged,
+    pub(super) shape: RunShape,
+    staged: StagedFile,
     pages: Vec<u8>,
     written_bytes: u64,
     fences: Vec<u8>,
@@ -214,9 +214,9 @@ pub(super) struct RunWriter {
 }
 
 impl RunWriter {
-    pub(super) fn create(tree: &Arc<Tree>, shape: Shape) -> Result<Self, Failure> {
+    pub(super) fn create(tree: &Arc<Tree>, shape: RunShape) -> Result<Self, Failure> {
         Ok(Self {
-            staged: Staged::create(tree, &shape.id.file_name())?,
+            staged: StagedFile::create(tree, &shape.id.file_name())?,
             filter: vec![0; shape.filter_len],
             shape,
             pages: Vec::new(),

@@ -14,16 +14,16 @@ use std::sync::Arc;
 use holdfast_types::{DriveId, FragmentId};
 use uuid::Uuid;
 
-use super::merged::Merged;
+use super::merged::MergeIterator;
 use super::run::{Run, RunWriter};
 use super::{INDEX, Index};
 use crate::disk::PAGE;
 use crate::drive::usage::Segment;
 use crate::failure::{Context, Failure, Op};
 use crate::format::checkpoint::{self, Checkpoint};
-use crate::format::run::{Entry, Key, RunId, Shape};
+use crate::format::run::{Entry, Key, RunId, RunShape};
 use crate::format::segment::Position;
-use crate::staged::{STAGING, Staged, Tree};
+use crate::staged::{STAGING, StagedFile, Tree};
 use crate::store::StoreConfig;
 
 /// Entries that a flush copies under the index's lock at once.
@@ -38,7 +38,7 @@ const ENTRY_BYTES: u64 = 88;
 
 /// The drive that an index belongs to.
 #[derive(Clone)]
-pub(in crate::drive) struct Owner {
+pub(in crate::drive) struct IndexOwner {
     pub(in crate::drive) tree: Arc<Tree>,
     pub(in crate::drive) drive: DriveId,
     /// The inode number of the drive's identity file.
@@ -46,7 +46,7 @@ pub(in crate::drive) struct Owner {
     pub(in crate::drive) config: StoreConfig,
 }
 
-impl Owner {
+impl IndexOwner {
     pub(super) fn open_run(&self, id: RunId) -> Result<Arc<Run>, Failure> {
         Run::open(&self.tree, id, 2 * self.config.index_changes).map(Arc::new)
     }
@@ -79,7 +79,7 @@ pub(in crate::drive) enum WriteError {
 }
 
 struct Merge {
-    inputs: Merged,
+    inputs: MergeIterator,
     /// The runs that are older than the inputs.
     older: Vec<Arc<Run>>,
     output: RunWriter,
@@ -87,7 +87,7 @@ struct Merge {
 
 /// Flushes, checkpoints and merges one drive's index.
 pub(in crate::drive) struct IndexWriter {
-    owner: Owner,
+    owner: IndexOwner,
     index: Arc<Index>,
     id: u64,
     /// The last flush and the horizon of the newest checkpoint that is durable.
@@ -98,7 +98,7 @@ pub(in crate::drive) struct IndexWriter {
 
 impl IndexWriter {
     /// Creates a writer with an empty index.
-    pub(in crate::drive) fn new(owner: Owner) -> Self {
+    pub(in crate::drive) fn new(owner: IndexOwner) -> Self {
         Self {
             owner,
             index: Arc::default(),
@@ -110,7 +110,7 @@ impl IndexWriter {
     }
 
     /// Creates a writer for the index that `checkpoint` describes.
-    pub(super) fn resume(owner: Owner, checkpoint: &Checkpoint, runs: Vec<Arc<Run>>) -> Self {
+    pub(super) fn resume(owner: IndexOwner, checkpoint: &Checkpoint, runs: Vec<Arc<Run>>) -> Self {
         let writer = Self {
             id: checkpoint.index,
             saved: Some((checkpoint.last_flush, checkpoint.horizon)),
@@ -157,7 +157,7 @@ impl IndexWriter {
             inner.during_flush = Some(Vec::new());
             let number = inner.runs.last().map_or(0, |run| run.shape.id.last) + 1;
             let width = inner.regions.iter().map(Key::width).max().unwrap_or(0);
-            let shape = Shape::new(
+            let shape = RunShape::new(
                 self.run_id(number, number),
                 width,
                 inner.recent.len() as u64,
@@ -186,7 +186,7 @@ impl IndexWriter {
 
     /// Writes the recent changes to a run. Concurrent file changes may or may not be included, and
     /// stay among the recent changes either way.
-    fn write_recent(&self, shape: Shape, older: &[Arc<Run>]) -> Result<Arc<Run>, Failure> {
+    fn write_recent(&self, shape: RunShape, older: &[Arc<Run>]) -> Result<Arc<Run>, Failure> {
         let mut output = RunWriter::create(&self.owner.tree, shape)?;
         let mut after: Option<FragmentId> = None;
         loop {
@@ -229,7 +229,7 @@ impl IndexWriter {
         };
         let tree = &self.owner.tree;
         let name = checkpoint::file_name(checkpoint.last_flush);
-        let staged = Staged::create(tree, "next")?;
+        let staged = StagedFile::create(tree, "next")?;
         staged.write(&checkpoint::encode(&checkpoint, segments), 0)?;
         (staged.publish(STAGING, &name)).map_err(|error| error.into_failure(&name))?;
         // Remove older checkpoints durably. After compaction they could no longer be replayed.
@@ -282,10 +282,10 @@ impl IndexWriter {
         // ends exactly at the checkpoint's flush, so no merge may span that flush.
         let saved = self.saved.map_or(0, |(last_flush, _)| last_flush);
         older.retain(|run| !is_logging || run.shape.id.last <= saved);
-        let sum = |runs: &[Arc<Run>], measure: fn(&Shape) -> u64| -> u64 {
+        let sum = |runs: &[Arc<Run>], measure: fn(&RunShape) -> u64| -> u64 {
             runs.iter().map(|run| measure(&run.shape)).sum()
         };
-        let weight = |shape: &Shape| shape.entries + (REMOVAL_WEIGHT - 1) * shape.removals;
+        let weight = |shape: &RunShape| shape.entries + (REMOVAL_WEIGHT - 1) * shape.removals;
         let start = (0..older.len().saturating_sub(1)).find(|at| {
             weight(&older[*at].shape) <= sum(&older[at + 1..], weight)
                 && (self.owner).has_space_for(sum(&older[*at..], |shape| shape.entries))
@@ -298,10 +298,11 @@ impl IndexWriter {
         let id = self.run_id(inputs.first()?.shape.id.first, inputs.last()?.shape.id.last);
         let width = inputs.iter().map(|run| run.shape.width).max()?;
         let merge = || {
-            let output = RunWriter::create(&self.owner.tree, Shape::new(id, width, capacity));
+            let output = RunWriter::create(&self.owner.tree, RunShape::new(id, width, capacity));
             Ok(Merge {
                 output: output.map_err(WriteError::Failed)?,
-                inputs: Merged::new(Vec::new(), &inputs, None).map_err(WriteError::Damaged)?,
+                inputs: MergeIterator::new(Vec::new(), &inputs, None)
+                    .map_err(WriteError::Damaged)?,
                 older,
             })
         };

@@ -26,7 +26,7 @@ use crate::drive::lanes::{self, Held, Lanes, on_thread};
 use crate::drive::log::Job;
 use crate::drive::small::begin_file_change;
 use crate::format::fragment_file::{self, Geometry};
-use crate::staged::{PublishError, Staged};
+use crate::staged::{PublishError, StagedFile};
 
 /// The file of a fragment with at most this many blocks is created only at the commit, which saves
 /// a thread handoff. If that fails, a put can still retry on another drive. For a longer fragment,
@@ -63,7 +63,7 @@ enum Stage {
 
 /// The staged file and its write state. It moves to the writing thread and back for each batch.
 struct StagedFragment {
-    staged: Option<Staged>,
+    staged: Option<StagedFile>,
     header: FragmentHeader,
     written_blocks: u64,
     allocated_to: u64,
@@ -75,13 +75,13 @@ struct StagedFragment {
 
 impl StagedFragment {
     /// Creates the staged file. The caller must hold the guard from `Core::enter`.
-    fn create_file(&self, core: &Core) -> Result<Staged, StoreError> {
+    fn create_file(&self, core: &Core) -> Result<StagedFile, StoreError> {
         core.check_space(self.header.len())?;
-        Staged::create(&core.tree, &self.header.id.to_string())
+        StagedFile::create(&core.tree, &self.header.id.to_string())
             .map_err(|failure| core.fail(failure))
     }
 
-    fn file(&mut self, core: &Core) -> Result<&Staged, StoreError> {
+    fn file(&mut self, core: &Core) -> Result<&StagedFile, StoreError> {
         let staged = match self.staged.take() {
             Some(staged) => staged,
             None => core.enter().and_then(|_gate| self.create_file(core))?,
@@ -97,7 +97,7 @@ impl StagedFragment {
         }
         match self.cached_from {
             Some(_) => Cache::Use,
-            None => core.allowed(wanted),
+            None => core.effective_cache(wanted),
         }
     }
 
@@ -107,16 +107,16 @@ impl StagedFragment {
         self.written_blocks += batch.blocks().len() as u64;
         let end = geometry.block_at(self.written_blocks);
         let cache = self.choose_cache(core, start, batch.cache());
-        let due = (self.cached_from).filter(|from| end - from >= WRITE_BACK_BYTES);
-        if (cache == Cache::Bypass || due.is_some()) && end > self.allocated_to {
-            let from = due.unwrap_or(start);
+        let write_back_from = (self.cached_from).filter(|from| end - from >= WRITE_BACK_BYTES);
+        if (cache == Cache::Bypass || write_back_from.is_some()) && end > self.allocated_to {
+            let from = write_back_from.unwrap_or(start);
             let range = self.allocated_to..geometry.file_len().min(from + PREALLOCATED_BYTES);
             self.allocated_to = range.end;
             self.file(core)?.preallocate(range);
         }
         let written = self.file(core)?.write_pieces(batch.blocks(), start, cache);
         written.map_err(|failure| core.fail(failure))?;
-        if let Some(from) = due {
+        if let Some(from) = write_back_from {
             self.file(core)?.write_back(from..end);
             self.cached_from = Some(end);
         }
@@ -125,7 +125,7 @@ impl StagedFragment {
 
     /// Writes the last blocks and the header, in one call if they are the whole file. The caller
     /// must hold the guard from `Core::enter`.
-    fn finish(&mut self, core: &Core, head: Bytes, last: &Batch) -> Result<Staged, StoreError> {
+    fn finish(&mut self, core: &Core, head: Bytes, last: &Batch) -> Result<StagedFile, StoreError> {
         let staged = self
             .staged
             .take()
@@ -201,8 +201,8 @@ impl LargeWriter {
     /// is dropped.
     async fn await_batch(&mut self) -> Result<Box<StagedFragment>, StoreError> {
         if let Stage::Writing(job) = &mut self.stage {
-            let done = self.core.health.unless_unresponsive(job).await?;
-            let done = done.unwrap_or_else(|_| Err(self.core.health.stopped()));
+            let done = self.core.health.cancel_if_unresponsive(job).await?;
+            let done = done.unwrap_or_else(|_| Err(self.core.health.thread_exited_error()));
             self.stage = match done {
                 Ok(fragment) => Stage::Ready(fragment),
                 Err(error) => {
@@ -265,8 +265,12 @@ impl FragmentWriter for LargeWriter {
                 let _ = acknowledge.send(done);
             }
         });
-        let result = self.core.health.unless_unresponsive(acknowledged).await?;
-        result.unwrap_or_else(|_| Err(self.core.health.stopped()))
+        let result = self
+            .core
+            .health
+            .cancel_if_unresponsive(acknowledged)
+            .await?;
+        result.unwrap_or_else(|_| Err(self.core.health.thread_exited_error()))
     }
 }
 

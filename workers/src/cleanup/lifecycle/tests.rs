@@ -87,7 +87,7 @@ async fn metadata_that_is_away_is_an_error_and_loses_nothing() {
 
 #[test]
 fn pauses_are_short_where_days_are() {
-    assert_eq!(pause(LifecycleDay::REAL), LONGEST_PAUSE);
+    assert_eq!(pause(LifecycleDay::REAL), MAX_PAUSE);
     assert_eq!(pause(LifecycleDay::of_seconds(10)).as_millis(), 1000);
-    assert_eq!(pause(LifecycleDay::of_seconds(1)), SHORTEST_PAUSE);
+    assert_eq!(pause(LifecycleDay::of_seconds(1)), MIN_PAUSE);
 }

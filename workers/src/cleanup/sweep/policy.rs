@@ -37,7 +37,7 @@ pub(crate) struct Cutoff {
     taken_at: Instant,
     /// By how much the grace period could be shortened at `taken_at` without harming a read that is
     /// not in `being_read`. A negative value means that it must be extended.
-    unneeded_ms: i64,
+    grace_slack_ms: i64,
     is_space_low: bool,
     /// The versions that are being read and must be kept.
     pub(super) being_read: Arc<BTreeSet<Uuid>>,
@@ -73,7 +73,7 @@ impl SweepPolicy {
         let own = self.blobs.readers().open(Duration::ZERO);
         let mut cutoff = Cutoff {
             taken_at: taken,
-            unneeded_ms: unneeded_ms(self.grace, own.oldest_unlisted),
+            grace_slack_ms: grace_slack_ms(self.grace, own.oldest_unlisted),
             is_space_low: true,
             being_read: Arc::new(own.versions.into_iter().map(Uuid::from_u128).collect()),
         };
@@ -92,7 +92,7 @@ impl SweepPolicy {
         if is_database_full || self.blobs.known_drives().iter().any(is_low_on_space) {
             self.space_low_at_ms = Some(now_ms);
         }
-        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < STAYS_LOW_MS;
+        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < LOW_SPACE_HOLD_MS;
         let is_space_low = self.space_low_at_ms.is_some_and(is_recent);
         if is_space_low != self.was_space_low {
             self.was_space_low = is_space_low;
@@ -115,7 +115,7 @@ impl Cutoff {
     pub(crate) fn after_grace() -> Self {
         Self {
             taken_at: Instant::now(),
-            unneeded_ms: i64::MAX,
+            grace_slack_ms: i64::MAX,
             is_space_low: false,
             being_read: Arc::default(),
         }
@@ -124,13 +124,13 @@ impl Cutoff {
     /// Returns how many milliseconds before the end of its grace period garbage may be deleted now.
     /// A negative value means after the end. The value decreases over time, because the cutoff does
     /// not cover reads that began after it was taken.
-    pub(crate) fn sooner_ms(&self) -> i64 {
-        let sooner_ms = self
-            .unneeded_ms
+    pub(crate) fn grace_reduction_ms(&self) -> i64 {
+        let grace_reduction_ms = self
+            .grace_slack_ms
             .saturating_sub(millis(self.taken_at.elapsed()));
         match self.is_space_low {
-            true => sooner_ms,
-            false => sooner_ms.min(0),
+            true => grace_reduction_ms,
+            false => grace_reduction_ms.min(0),
         }
     }
 
@@ -149,18 +149,18 @@ impl Cutoff {
         // A 0.4.0 gateway does not report its reads, which rely on the full grace period.
         let allowed_ms = report.map_or(0, |report| {
             let age = Duration::from_millis(now_ms.saturating_sub(report.others_since_ms));
-            unneeded_ms(Duration::from_millis(report.grace_ms), age)
+            grace_slack_ms(Duration::from_millis(report.grace_ms), age)
         });
-        self.unneeded_ms = self.unneeded_ms.min(allowed_ms);
+        self.grace_slack_ms = self.grace_slack_ms.min(allowed_ms);
     }
 }
 
 /// Returns by how much `grace` can be shortened so that garbage is still kept for as long as the
 /// oldest read has been running, plus a safety margin.
-fn unneeded_ms(grace: Duration, oldest_read: Duration) -> i64 {
-    let kept_for = oldest_read + MARGIN.min(grace / 10);
-    // Subtracting 1 rounds `kept_for` up.
-    millis(grace) - millis(kept_for) - 1
+fn grace_slack_ms(grace: Duration, oldest_read: Duration) -> i64 {
+    let retention = oldest_read + MARGIN.min(grace / 10);
+    // Subtracting 1 rounds `retention` up.
+    millis(grace) - millis(retention) - 1
 }
 
 fn millis(time: Duration) -> i64 {
@@ -177,7 +177,7 @@ fn is_low_on_space(drive: &Drive) -> bool {
 const LOW_SPACE_DIVISOR: u64 = 50;
 /// How long space counts as low after it was last seen to be low. The first deletes free only a
 /// little space, so deletion without the grace period must continue for a while.
-const STAYS_LOW_MS: u64 = 10 * 60_000;
+const LOW_SPACE_HOLD_MS: u64 = 10 * 60_000;
 /// Safety margin. A removal is timestamped when its transaction begins, but reads still find the
 /// version until it commits.
 const MARGIN: Duration = Duration::from_secs(15);

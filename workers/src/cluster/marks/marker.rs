@@ -300,7 +300,8 @@ impl Marker {
             // Record the restore point before the observation starts. Running gateways keep serving
             // during it, and must learn now whether to hold back writes.
             if self.observation.is_none() && find_later_epoch(records, &drive_marks).is_none() {
-                self.keep_lost_state(records, &drive_marks, number).await?;
+                self.record_restore_point(records, &drive_marks, number)
+                    .await?;
             }
             let observation = self.observation.get_or_insert_with(|| {
                 tracing::info!("checking that no other database is using the drives");
@@ -318,7 +319,8 @@ impl Marker {
                 return Ok(Claim::Waiting);
             }
         }
-        self.keep_lost_state(records, &drive_marks, number).await?;
+        self.record_restore_point(records, &drive_marks, number)
+            .await?;
         if self.marks.metadata.grant_claim(records, number).await? {
             tracing::warn!("the drives now belong to this database, in epoch {number}");
         }
@@ -337,7 +339,7 @@ impl Marker {
 
     /// Records a restore point if the journal on the drives has commits that this database has
     /// lost. A *restore point* lets an operator recover those commits. Writes to no drive.
-    async fn keep_lost_state(
+    async fn record_restore_point(
         &self,
         records: &MarkRecords,
         drive_marks: &DriveMarks,

@@ -44,7 +44,7 @@ async fn admit(world: &World, keyring: &Keyring) {
         .iter()
         .map(|key| key.id().to_string())
         .collect();
-    world.metadata.admit_master_keys(ids).await.unwrap();
+    world.metadata.register_master_keys(ids).await.unwrap();
 }
 
 #[tokio::test]
@@ -54,7 +54,7 @@ async fn a_rotation_reaches_every_row_and_frees_the_old_key() {
     admit(&world, &keyring).await;
     let old = keyring.wrapping().unwrap().id().to_string();
     let mut before = Vec::new();
-    for number in 0..STEP + 3 {
+    for number in 0..ROWS_PER_STEP + 3 {
         let key = format!("k{number}");
         let (blob, wrapped) = seal(&world, &keyring, &key).await;
         before.push((key, blob, wrapped));

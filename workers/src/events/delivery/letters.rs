@@ -170,7 +170,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
             }
         };
         let is_taken = result == RetryOutcome::Taken;
-        self.log.settle_letter(request, result).await?;
+        self.log.record_retry_outcome(request, result).await?;
         self.letters.attempts.remove(&cursor);
         if is_taken {
             self.status_cell.change(|status| status.retried += 1);

@@ -185,7 +185,7 @@ impl World {
             bucket_name: rules.bucket_name.clone(),
             key: change.key.clone(),
             event: name(change.event).unwrap().to_owned(),
-            body: body(&facts(), &change, &rules.bucket_name, rule),
+            body: body(&common_fields(), &change, &rules.bucket_name, rule),
             reason: "400".to_owned(),
             at_ms: 1,
             asked_ms: None,
@@ -329,8 +329,8 @@ fn rules_of(number: u64) -> Notifications {
     }
 }
 
-fn facts() -> EventFacts {
-    EventFacts {
+fn common_fields() -> CommonEventFields {
+    CommonEventFields {
         region: Region::parse("here").unwrap(),
         owner_id: "owner".to_owned(),
     }
@@ -450,7 +450,7 @@ fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLo
         Arc::new(SimLog(Arc::clone(world))),
         Arc::new(SimTarget(Arc::clone(world))),
         DeliveryContext {
-            facts: Arc::new(facts()),
+            common_fields: Arc::new(common_fields()),
             status_cell: Arc::new(StatusCell::new(&webhook)),
             clock: Arc::new(ManualClock::new(1_767_225_600_000)),
             paused,
@@ -764,7 +764,7 @@ fn a_target_that_asks_for_time_is_given_it() {
     assert_eq!(breaker.limit(after(400)), 0);
     assert_eq!(breaker.limit(after(401)), 1);
     breaker.failed(after(401), after(401), Some(Duration::MAX));
-    assert_eq!(breaker.limit(after(401) + LONGEST_WAIT), 1);
+    assert_eq!(breaker.limit(after(401) + MAX_RETRY_AFTER), 1);
     breaker.failures = 0;
     assert_eq!(breaker.limit(after(402)), MAX_IN_FLIGHT);
 }

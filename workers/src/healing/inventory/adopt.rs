@@ -5,7 +5,9 @@
 //! A *placement* records which drive holds each fragment of a blob. A *debt* is a row that queues a
 //! fragment for repair, and a *stray* is a leftover fragment that awaits deletion.
 
-use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
+use holdfast_metadata::repair::{
+    RepairedFragment, Reservation, ReserveTargets, SettleDebts, Settlement,
+};
 use holdfast_types::{
     BlobId, BlobLocation, DriveId, DriveState, FragmentHeader, FragmentId, StoreError,
 };
@@ -35,7 +37,7 @@ impl Inventory {
             .iter()
             .filter(|it| it.state == DriveState::Online || it.is_full());
         if !online.any(|it| it.id == drive)
-            || !self.is_lacking(placed_drive, fragment).await?
+            || !self.lacks_fragment(placed_drive, fragment).await?
             || !self.is_intact(drive, fragment).await
         {
             return Ok(false);
@@ -46,7 +48,7 @@ impl Inventory {
             generation: fragment.generation,
             targets: vec![(fragment.index, drive)],
         };
-        if self.metadata.reserve_targets(reserve).await? != Reservation::Made(vec![true]) {
+        if self.metadata.reserve_targets(reserve).await? != Reservation::Applied(vec![true]) {
             return Ok(false);
         }
         // Check again that the fragment exists, because it may have been deleted as a stray before
@@ -63,19 +65,19 @@ impl Inventory {
             blob: fragment.blob,
             region: fragment.region.clone(),
             generation: fragment.generation,
-            settled: vec![Settled {
+            settled: vec![RepairedFragment {
                 index: fragment.index,
                 from: placed_drive,
                 to: drive,
             }],
         };
-        Ok(self.metadata.settle_debts(settle).await? == Settlement::Made(vec![true]))
+        Ok(self.metadata.settle_debts(settle).await? == Settlement::Applied(vec![true]))
     }
 
     /// Returns whether the drive that the placement names lacks the fragment. A drive that is
     /// merely offline does not count, except after a restore: the other copy is usually left over
     /// from a move, and adopting it would undo the move.
-    async fn is_lacking(
+    async fn lacks_fragment(
         &self,
         placed_drive: Option<DriveId>,
         fragment: &FragmentId,

@@ -128,7 +128,7 @@ impl Inventory {
     }
 
     /// Compares the newest page that any drive still needs. Returns whether a drive made progress.
-    pub(super) async fn compare_behind(&mut self) -> Result<bool, WorkError> {
+    pub(super) async fn compare_rolled_back(&mut self) -> Result<bool, WorkError> {
         let now_ms = self.clock.now_ms();
         let idle_ms = self.behind.as_ref().and_then(|behind| behind.idle_ms);
         if self.cycle.is_some()
@@ -165,7 +165,7 @@ impl Inventory {
         let Some(first) = self.metadata.first_blob_before(end, PAGE).await? else {
             return Ok((OLDEST, Vec::new()));
         };
-        let (mut walk, mut placed) = (PlacementWalk::of_newest_from(first), Vec::new());
+        let (mut walk, mut placed) = (PlacementWalk::starting_at(first), Vec::new());
         while !walk.is_past(end) {
             let Some(page) = self.metadata.next_placements(&walk, PAGE + 1).await? else {
                 break;
@@ -231,7 +231,9 @@ impl Inventory {
             return Ok(());
         }
         if let Some(since_ms) = pass.behind_since_ms {
-            self.metadata.note_compared(drive, since_ms).await?;
+            self.metadata
+                .record_drive_reconciled(drive, since_ms)
+                .await?;
             behind.marks.records().await?;
             tracing::info!(%drive, "checked a drive that was rolled back; repair will rebuild its missing fragments");
         }

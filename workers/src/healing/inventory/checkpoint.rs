@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::behind::RECENT_MS;
 use super::cycle::Cycle;
 use super::walk::{NEWEST, OLDEST};
-use super::{Inventory, InventoryReport, is_compared};
+use super::{Inventory, InventoryReport, is_checkable};
 use crate::healing::file_check::FileCheck;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -89,7 +89,7 @@ impl Inventory {
         }
         let (mut drives, last) = (Vec::new(), self.last_report.borrow());
         for drive in self.store.drives() {
-            if !is_compared(&drive) {
+            if !is_checkable(&drive) {
                 report.skipped.insert(drive.id);
             } else if !is_repeat
                 || last.skipped.contains(&drive.id)

@@ -99,9 +99,9 @@ impl Inventory {
             seen_on,
             quarantine_ms: self.periods.quarantine_ms,
         };
-        let decision = self.metadata.note_found(note).await?;
+        let decision = self.metadata.record_found_fragment(note).await?;
         match decision {
-            FragmentClass::Noted => {
+            FragmentClass::NewStray => {
                 tracing::info!(%drive, %fragment, "quarantined an unreferenced fragment");
                 report.noted += 1;
             }

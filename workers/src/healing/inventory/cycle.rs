@@ -11,7 +11,7 @@ use holdfast_metadata::placement::walk::{PlacementPage, PlacementWalk};
 use holdfast_types::{BlobId, DriveId, FragmentId};
 
 use super::walk::{Expected, NEWEST, Walk, Walks, expected_by};
-use super::{Inventory, InventoryReport, PAGE, is_compared};
+use super::{Inventory, InventoryReport, PAGE, is_checkable};
 use crate::healing::file_check::FileCheck;
 use crate::worker::{Progress, WorkError};
 
@@ -37,7 +37,7 @@ pub(super) struct Page {
     /// `None` after the last placement. The page then covers the drives' remaining fragments.
     pub(super) placements: Option<PlacementPage>,
     /// The drives that are still to be visited, with the expected fragments that were not seen yet.
-    todo: Expected,
+    unvisited_drives: Expected,
 }
 
 /// How the visit of one drive ended.
@@ -62,7 +62,7 @@ impl Cycle {
             page: None,
             recent_after: None,
             files: FileCheck::of(Vec::new()),
-            placements: PlacementWalk::of_newest_from(BlobId::from_bytes(next.to_be_bytes())),
+            placements: PlacementWalk::starting_at(BlobId::from_bytes(next.to_be_bytes())),
             walks: Walks::default(),
             pages: 0,
             drives_seen_ms: None,
@@ -91,9 +91,9 @@ impl Page {
 
     /// Returns whether the blob's placement can't be read, so that its fragments must not count as
     /// unexpected.
-    fn hides(&self, blob: BlobId) -> bool {
+    fn is_unreadable(&self, blob: BlobId) -> bool {
         let placements = self.placements.as_ref();
-        placements.is_some_and(|placements| placements.hides(blob))
+        placements.is_some_and(|placements| placements.is_unreadable(blob))
     }
 }
 
@@ -116,12 +116,14 @@ impl Inventory {
             Some(page) => page,
             None => self.next_page(cycle).await?,
         };
-        while let Some((drive, mut expected)) = page.todo.pop_first() {
+        while let Some((drive, mut expected)) = page.unvisited_drives.pop_first() {
             let outcome = self.compare_drive(cycle, &page, drive, &mut expected).await;
             match outcome {
                 Ok(DriveOutcome::Matched | DriveOutcome::Done) => cycle.walks.requeue(drive),
                 Ok(DriveOutcome::Failed) => cycle.skip(drive),
-                Ok(DriveOutcome::Unfinished) | Err(_) => drop(page.todo.insert(drive, expected)),
+                Ok(DriveOutcome::Unfinished) | Err(_) => {
+                    drop(page.unvisited_drives.insert(drive, expected))
+                }
             }
             if !matches!(outcome, Ok(DriveOutcome::Matched)) {
                 cycle.page = Some(page);
@@ -146,11 +148,11 @@ impl Inventory {
         cycle.pages += 1;
         let placed = placements.as_ref().map(|page| page.placed.as_slice());
         let mut page = Page {
-            todo: expected_by(placed.unwrap_or_default()),
+            unvisited_drives: expected_by(placed.unwrap_or_default()),
             placements,
         };
         for drive in cycle.walks.take_due(page.end()) {
-            page.todo.entry(drive).or_default();
+            page.unvisited_drives.entry(drive).or_default();
         }
         Ok(page)
     }
@@ -166,7 +168,7 @@ impl Inventory {
         }
         cycle.drives_seen_ms = Some(now_ms);
         for drive in self.store.drives() {
-            if is_compared(&drive) {
+            if is_checkable(&drive) {
                 cycle.walks.add(drive.id);
             } else {
                 cycle.skip(drive.id);
@@ -197,7 +199,7 @@ impl Inventory {
         while let Some(fragment) = walk.ids.front().filter(|id| id.blob <= page.end()) {
             if expected.remove(fragment) {
                 report.expected += 1;
-            } else if !page.hides(fragment.blob) {
+            } else if !page.is_unreadable(fragment.blob) {
                 outcome = DriveOutcome::Done;
                 // If the fragment was listed before the page was read, it may have been swept or
                 // moved in between.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::DebtKind;
 use holdfast_metadata::repair::{
-    Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayDecision,
+    RepairedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, StrayDecision,
 };
 use holdfast_types::{
     BlobId, BlobLocation, Clock, DriveId, DriveState, FragmentId, FragmentIndex, FragmentStore,
@@ -258,20 +258,20 @@ async fn a_fragment_that_moves_between_the_two_lists_is_neither_missing_nor_unkn
         targets: vec![(moved.index, seventh)],
     };
     let reserved = world.metadata.reserve_targets(reserve).await.unwrap();
-    assert_eq!(reserved, Reservation::Made(vec![true]));
+    assert_eq!(reserved, Reservation::Applied(vec![true]));
     copy_to(&world, blob, 1, seventh).await;
     let settle = SettleDebts {
         blob,
         region: moved.region.clone(),
         generation: moved.generation,
-        settled: vec![Settled {
+        settled: vec![RepairedFragment {
             index: moved.index,
             from: Some(old),
             to: seventh,
         }],
     };
     let settled = world.metadata.settle_debts(settle).await.unwrap();
-    assert_eq!(settled, Settlement::Made(vec![true]));
+    assert_eq!(settled, Settlement::Applied(vec![true]));
     assert!(world.store.lose(old, &moved));
     let report = run(&mut inventory).await;
     assert_eq!((report.noted, report.surplus_kept), (0, 0));

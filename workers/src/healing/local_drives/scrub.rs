@@ -11,7 +11,7 @@ use holdfast_storage_node::{Finding, ReportFailed, Scrub, ScrubReport, ScrubStep
 use holdfast_types::{Clock, DriveId, FragmentId};
 use parking_lot::Mutex;
 
-use crate::worker::{Advance, Progress, WorkError, Worker};
+use crate::worker::{Progress, ProgressCounts, WorkError, Worker};
 
 /// Scrubs one drive.
 pub struct DriveScrub {
@@ -58,17 +58,17 @@ impl Worker for DriveScrub {
         Some(self.scrub.location())
     }
 
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         let progress = self.scrub.progress();
-        (progress.fragments > 0 && !progress.is_resting).then(|| Advance {
+        (progress.fragments > 0 && !progress.is_resting).then(|| ProgressCounts {
             done: progress.verified.min(progress.fragments),
             total: progress.fragments,
             unit: "fragments",
         })
     }
 
-    fn usual_pace(&self) -> u8 {
-        Scrub::USUAL_SHARE_PERCENT
+    fn default_pace(&self) -> u8 {
+        Scrub::DEFAULT_SHARE_PERCENT
     }
 
     fn set_pace(&mut self, percent: u8) {
@@ -78,7 +78,7 @@ impl Worker for DriveScrub {
     async fn work(&mut self) -> Result<Progress, WorkError> {
         match self.step().await {
             // The scrub throttles itself, with a pause after each piece.
-            Ok(ScrubStep::More | ScrubStep::Done | ScrubStep::Away) => Ok(Progress::Idle),
+            Ok(ScrubStep::More | ScrubStep::Done | ScrubStep::DriveOffline) => Ok(Progress::Idle),
             Err(ReportFailed(reason)) => Err(WorkError::Metadata(
                 self.reporter
                     .take_error()
@@ -94,7 +94,7 @@ impl Worker for DriveScrub {
     fn doing(&self) -> String {
         let progress = self.scrub.progress();
         let location = self.scrub.location();
-        if self.scrub.is_away() {
+        if self.scrub.is_drive_offline() {
             return format!("{location}: waiting for the drive");
         }
         let hours = self

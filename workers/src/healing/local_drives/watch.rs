@@ -85,7 +85,7 @@ async fn check_drives(
 ) {
     store.refresh().await;
     let drives = store.drives();
-    file_systems.learn(&drives).await;
+    file_systems.sync_with_drives(&drives).await;
     observed.log_changes(&drives);
     if observed.is_saved(&drives) {
         return;

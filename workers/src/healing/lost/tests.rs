@@ -9,7 +9,9 @@ use std::time::Duration;
 use holdfast_erasure::{FragmentCheck, Receipt};
 use holdfast_metadata::command::{CompleteUpload, CreateUpload, NewBlob, PutPart, WriteCondition};
 use holdfast_metadata::model::{Attributes, LockState, OpId, Origin, Part};
-use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
+use holdfast_metadata::repair::{
+    RepairedFragment, Reservation, ReserveTargets, SettleDebts, Settlement,
+};
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{BlobId, BlobLocation, Clock, Drive, DriveState, Generation};
 
@@ -79,7 +81,7 @@ async fn assert_made_whole(world: &World, removed: DriveId) {
         assert!(!drives.contains(&removed), "{}", placed.blob);
         for (drive, id) in location.fragments() {
             let check = world.blobs.check_fragment(&location, id.index, drive).await;
-            assert_eq!(check, FragmentCheck::Good, "{id}");
+            assert_eq!(check, FragmentCheck::Valid, "{id}");
         }
     }
 }
@@ -180,7 +182,7 @@ async fn a_repair_never_settles_on_a_drive_that_was_removed() {
             blob,
             region: world.region.clone(),
             generation: Generation(0),
-            settled: vec![Settled {
+            settled: vec![RepairedFragment {
                 index,
                 from: Some(from),
                 to,
@@ -195,13 +197,13 @@ async fn a_repair_never_settles_on_a_drive_that_was_removed() {
         targets: vec![(index, to)],
     };
     let reserved = world.metadata.reserve_targets(reserve).await.unwrap();
-    assert_eq!(reserved, Reservation::Made(vec![true]));
+    assert_eq!(reserved, Reservation::Applied(vec![true]));
     let targets = [(index, to)];
     let rebuilt = world.blobs.rebuild(location.clone(), &targets).await;
     rebuilt.unwrap();
     remove(&world, to).await;
     search(&world).await;
-    let refused = Settlement::Made(vec![false]);
+    let refused = Settlement::Applied(vec![false]);
     assert_eq!(settle(from, to).await.unwrap(), refused);
 
     // The fragment is found intact on its old drive, which is then removed. The debt must stay.
@@ -286,7 +288,7 @@ async fn a_drive_that_is_to_be_emptied_and_is_away_is_owed_at_once_and_counts_if
     world.store.set_state(drive, DriveState::Online, "");
     let (_, id) = location.fragments().next().unwrap();
     let check = world.blobs.check_fragment(&location, id.index, drive);
-    assert_eq!(check.await, FragmentCheck::Good);
+    assert_eq!(check.await, FragmentCheck::Valid);
     repair(&world).await;
     assert_eq!(debts(&world).await, 0);
 }

@@ -11,14 +11,14 @@ use holdfast_metadata::placement::index::{SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::DriveId;
 
-use super::status::Owed;
+use super::status::RepairBacklog;
 
 /// A count in progress.
 pub(super) struct BacklogCount {
     walk: SetWalk,
     began: Instant,
     pages: u32,
-    pub(super) by_spares: BTreeMap<i16, Owed>,
+    pub(super) by_spares: BTreeMap<i16, RepairBacklog>,
 }
 
 impl BacklogCount {
@@ -40,9 +40,9 @@ impl BacklogCount {
         for set in metadata.next_sets(&mut self.walk).await? {
             let debts = u64::from(set.damaged.count_ones());
             let entry = self.by_spares.entry(set.spares(&is_readable));
-            let backlog = entry.or_insert(Owed {
+            let backlog = entry.or_insert(RepairBacklog {
                 oldest_ms: set.oldest_ms,
-                ..Owed::default()
+                ..RepairBacklog::default()
             });
             backlog.blobs += set.blobs;
             backlog.fragments += set.blobs * debts;

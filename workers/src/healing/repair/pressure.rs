@@ -18,7 +18,7 @@ use crate::placement::moves::Mover;
 const LOW_SPACE_DIVISOR: u64 = 10;
 /// How long a drive still counts as low on space. The first deletes bring it only just above the
 /// limit, so early deletion must continue.
-const STAYS_LOW_MS: u64 = 10 * 60_000;
+const LOW_SPACE_HOLD_MS: u64 = 10 * 60_000;
 
 pub(super) struct SpacePressure {
     sweep_policy: SweepPolicy,
@@ -52,7 +52,7 @@ impl SpacePressure {
     pub(super) fn check(&mut self, mover: &Mover) {
         let (drives, now_ms) = (mover.store.known_drives(), mover.metadata.now_ms());
         self.low_ms
-            .retain(|_, at_ms| now_ms.abs_diff(*at_ms) < STAYS_LOW_MS);
+            .retain(|_, at_ms| now_ms.abs_diff(*at_ms) < LOW_SPACE_HOLD_MS);
         for drive in drives.iter().filter(|it| it.state.readable()) {
             if drive.is_full() || drive.free_bytes < drive.capacity_bytes / LOW_SPACE_DIVISOR {
                 self.low_ms.insert(drive.id, now_ms);

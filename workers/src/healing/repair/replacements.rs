@@ -62,7 +62,7 @@ struct Read {
     /// Whether checking the header suffices. It does for a doomed stray, whose replacement was
     /// already read back. If a drive can't delete that stray, every pass would otherwise read the
     /// replacement again.
-    is_header_enough: bool,
+    is_header_only: bool,
     location: BlobLocation,
     drive: DriveId,
     fragment: FragmentId,
@@ -107,7 +107,7 @@ impl ReadBack {
             }
             reads.extend(fragments.into_iter().map(|(drive, fragment)| Read {
                 stray: position,
-                is_header_enough: stray.is_doomed,
+                is_header_only: stray.is_doomed,
                 location: location.clone(),
                 drive,
                 fragment,
@@ -188,9 +188,9 @@ async fn read_all(mover: &Mover, reads: Vec<Read>) -> Result<Vec<usize>, Metadat
         .buffer_unordered(READS_AT_ONCE);
     let (mut failed, mut debts) = (Vec::new(), Vec::new());
     while let Some((result, read)) = results.next().await {
-        failed.extend((result != FragmentCheck::Good).then_some(read.stray));
+        failed.extend((result != FragmentCheck::Valid).then_some(read.stray));
         let kind = match result {
-            FragmentCheck::Good | FragmentCheck::Unreadable(_) => continue,
+            FragmentCheck::Valid | FragmentCheck::Unreadable(_) => continue,
             FragmentCheck::Missing => DebtKind::Missing,
             FragmentCheck::Corrupt(_) => DebtKind::Corrupt,
         };
@@ -210,8 +210,8 @@ async fn read_all(mover: &Mover, reads: Vec<Read>) -> Result<Vec<usize>, Metadat
 impl Read {
     async fn run(&self, mover: &Mover) -> FragmentCheck {
         let (blobs, index) = (&mover.blobs, self.fragment.index);
-        let mut if_present = FragmentCheck::Good;
-        if !self.is_header_enough {
+        let mut if_present = FragmentCheck::Valid;
+        if !self.is_header_only {
             match blobs
                 .check_fragment(&self.location, index, self.drive)
                 .await

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 /// The pending repairs of blobs with the same number of spares (further fragment losses they can
 /// survive).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Owed {
+pub struct RepairBacklog {
     /// Number of blobs.
     pub blobs: u64,
     /// Number of their fragments that need repair.
@@ -27,13 +27,13 @@ pub struct RepairStatus {
     pub as_of_ms: u64,
     /// The backlog at that count, by how many more fragments the blobs could lose. Negative means
     /// unreadable.
-    pub by_spares: BTreeMap<i16, Owed>,
+    pub by_spares: BTreeMap<i16, RepairBacklog>,
     /// Number of fragments rebuilt since the process started.
     pub repaired_fragments: u64,
     /// Total size of the rebuilt fragments, in bytes.
     pub repaired_bytes: u64,
     /// Number of debts cleared without a rebuild, because the fragment was found intact.
-    pub found_well: u64,
+    pub intact_fragments: u64,
     /// Number of failed attempts to repair a blob since the process started.
     pub failures: u64,
     /// Number of fragments that the last round could not repair, for lack of target drives or

@@ -24,11 +24,11 @@ const STRAYS_PER_STEP: usize = 128;
 /// Bytes that one step reads back: a few seconds of one disk, and far less while repairs are
 /// waiting.
 const READ_BACK_BYTES: u64 = 512 << 20;
-const BESIDE_REPAIRS_BYTES: u64 = 16 << 20;
+const READ_BACK_BYTES_DURING_REPAIR: u64 = 16 << 20;
 /// A pass also scans the strays that are not yet due. If the scan takes longer than this, passes
 /// run less often.
 const SLOW_SCAN: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// One pass over the strays.
 pub(super) struct StrayPass {
@@ -54,11 +54,11 @@ impl StrayStep<'_> {
     /// Returns the read-back budget. A large read-back is postponed until after the repairs, unless
     /// they may need the space that it frees.
     fn budget(&self) -> Budget {
-        let is_space_low = self.cutoff.sooner_ms() > 0;
+        let is_space_low = self.cutoff.grace_reduction_ms() > 0;
         let (total_bytes, largest_bytes) = match (self.has_repairs, is_space_low) {
             (false, _) => (READ_BACK_BYTES, u64::MAX),
-            (true, true) => (BESIDE_REPAIRS_BYTES, u64::MAX),
-            (true, false) => (BESIDE_REPAIRS_BYTES, BESIDE_REPAIRS_BYTES),
+            (true, true) => (READ_BACK_BYTES_DURING_REPAIR, u64::MAX),
+            (true, false) => (READ_BACK_BYTES_DURING_REPAIR, READ_BACK_BYTES_DURING_REPAIR),
         };
         Budget {
             total_bytes,
@@ -100,7 +100,7 @@ impl StrayPass {
             drive,
             after.as_ref(),
             STRAYS_PER_STEP,
-            step.cutoff.sooner_ms(),
+            step.cutoff.grace_reduction_ms(),
         );
         let page = page.await?;
         self.scan_took += began.elapsed();
@@ -127,7 +127,7 @@ impl StrayPass {
     pub(super) fn pause(&self) -> Duration {
         match self.scan_took < SLOW_SCAN {
             true => Duration::ZERO,
-            false => (self.scan_took * 10).min(LONGEST_PAUSE),
+            false => (self.scan_took * 10).min(MAX_PAUSE),
         }
     }
 
@@ -190,8 +190,12 @@ async fn delete(
     let (mover, metadata) = (step.mover, &step.mover.metadata);
     let mut doomed = Vec::new();
     if !surplus.is_empty() {
-        let decisions =
-            metadata.check_strays(drive, mark, surplus.clone(), step.cutoff.sooner_ms());
+        let decisions = metadata.check_strays(
+            drive,
+            mark,
+            surplus.clone(),
+            step.cutoff.grace_reduction_ms(),
+        );
         let decided = std::iter::zip(surplus, decisions.await?);
         doomed.extend(
             decided.filter_map(|(it, decision)| (decision == StrayDecision::Doomed).then_some(it)),
@@ -216,7 +220,7 @@ async fn delete(
     Ok(())
 }
 
-/// Returns the doomed strays among `kept` that block a repair, because their replacement was lost
+/// Returns the doomed strays among `doomed_strays_left` that block a repair, because their replacement was lost
 /// before they were deleted.
 ///
 /// The repair can't read a doomed stray, and can't write that fragment to the stray's drive, which
@@ -226,13 +230,17 @@ async fn blocking_a_repair(
     mover: &Mover,
     drive: DriveId,
     mark: Option<Mark>,
-    kept: &[FragmentId],
+    doomed_strays_left: &[FragmentId],
 ) -> Result<Vec<FragmentId>, MetadataError> {
-    if kept.is_empty() {
+    if doomed_strays_left.is_empty() {
         return Ok(Vec::new());
     }
     let mut blocking = Vec::new();
-    for stray in mover.metadata.doomed_strays(drive, mark, kept).await? {
+    for stray in mover
+        .metadata
+        .doomed_strays(drive, mark, doomed_strays_left)
+        .await?
+    {
         let Some(placed) = mover.metadata.placed_blobs(&[stray.blob]).await?.pop() else {
             continue;
         };

@@ -82,7 +82,7 @@ async fn assert_whole(world: &World, blob: BlobId) {
     assert_eq!(drives.len(), 6);
     for (drive, id) in location.fragments() {
         let check = world.blobs.check_fragment(&location, id.index, drive).await;
-        assert_eq!(check, holdfast_erasure::FragmentCheck::Good, "{id}");
+        assert_eq!(check, holdfast_erasure::FragmentCheck::Valid, "{id}");
     }
 }
 
@@ -127,9 +127,9 @@ async fn paces(world: &World, lost: &[u8]) -> BTreeSet<u8> {
     tokio::time::resume();
     let (mut repair, mut paces) = (repairer(world).0, BTreeSet::new());
     while repair.work().await.unwrap() == Progress::Busy {
-        paces.insert(repair.usual_pace());
+        paces.insert(repair.default_pace());
     }
-    assert_eq!((debts(world).await, repair.usual_pace()), (0, 50));
+    assert_eq!((debts(world).await, repair.default_pace()), (0, 50));
     paces
 }
 
@@ -181,7 +181,7 @@ async fn what_a_drive_lost_is_written_there_again() {
     rounds(&mut repair).await;
     assert_whole(&world, blob).await;
     let status = handle.status();
-    assert_eq!((status.repaired_fragments, status.found_well), (1, 0));
+    assert_eq!((status.repaired_fragments, status.intact_fragments), (1, 0));
     assert_eq!((status.repaired_bytes, status.remaining_bytes), (25_000, 0));
     assert_eq!(debts(&world).await, 0);
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
@@ -199,7 +199,7 @@ async fn what_is_whole_after_all_is_settled_without_a_copy() {
     rounds(&mut repair).await;
     assert_eq!(drives_of(&world, blob).await, before);
     let status = handle.status();
-    assert_eq!((status.repaired_fragments, status.found_well), (0, 2));
+    assert_eq!((status.repaired_fragments, status.intact_fragments), (0, 2));
     assert_eq!(debts(&world).await, 0);
 }
 
@@ -380,7 +380,7 @@ async fn what_was_repaired_is_counted_again_soon() {
         Arc::new(world.store.clone()),
         Arc::clone(&world.clock) as Arc<dyn Clock>,
     );
-    let mut census = census.again_on(handle.changes());
+    let mut census = census.rerun_on(handle.changes());
     rounds(&mut census).await;
     assert_eq!(risk.borrow().as_ref().unwrap().at_risk(), 1);
     rounds(&mut repair).await;

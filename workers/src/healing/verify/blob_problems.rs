@@ -16,13 +16,13 @@ use holdfast_types::{DriveId, FragmentId, FragmentIndex, Generation, Layout};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FragmentState {
     /// The fragment is present and passed the checks of this depth.
-    Good,
+    Valid,
     /// The fragment is absent.
     Missing,
     /// The fragment is present but damaged.
-    Bad(String),
+    Damaged(String),
     /// A different fragment is stored in its place.
-    Another(FragmentId),
+    WrongFragment(FragmentId),
     /// The state is unknown, because the drive can't be read.
     Unreadable(String),
 }
@@ -109,7 +109,7 @@ pub(super) fn find_problems(blob: &BlobAudit, observed: &[ObservedFragment]) -> 
 }
 
 fn check_live_blob(blob: &BlobAudit, observed: &[ObservedFragment], problems: &mut Vec<Problem>) {
-    if blob.is_denied {
+    if blob.has_aborted_outcome {
         problems.push(broken(
             Invariant::I5,
             "the write was recorded as aborted, but its blob exists",
@@ -202,10 +202,10 @@ fn check_redundancy(
 ) {
     let good = observed
         .iter()
-        .filter(|observed| observed.state == FragmentState::Good)
+        .filter(|observed| observed.state == FragmentState::Valid)
         .count();
     for observed in observed {
-        if let FragmentState::Another(other) = &observed.state {
+        if let FragmentState::WrongFragment(other) = &observed.state {
             problems.push(Problem {
                 drive: Some(observed.drive),
                 generation_index: Some((placement.generation, observed.index)),
@@ -234,10 +234,10 @@ fn check_redundancy(
     }
     for observed in observed {
         let reason = match &observed.state {
-            FragmentState::Good => continue,
+            FragmentState::Valid => continue,
             FragmentState::Missing => "is missing".to_owned(),
-            FragmentState::Bad(reason) => format!("is bad ({reason})"),
-            FragmentState::Another(_) => "was replaced by another fragment".to_owned(),
+            FragmentState::Damaged(reason) => format!("is bad ({reason})"),
+            FragmentState::WrongFragment(_) => "was replaced by another fragment".to_owned(),
             FragmentState::Unreadable(reason) => format!("can't be read now ({reason})"),
         };
         let repair_note = blob

@@ -16,7 +16,7 @@ use uuid::Uuid;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum HashOutcome {
     /// All comparable hashes match.
-    Same {
+    Match {
         /// Number of bytes read.
         bytes: u64,
     },
@@ -25,7 +25,7 @@ pub(crate) enum HashOutcome {
     /// The object's data can't be read.
     Unreadable(String),
     /// The object has no stored hash to compare with, or is already listed as lost.
-    Nothing,
+    NoHash,
     /// The data is encrypted with a key that the verification does not have.
     Encrypted,
 }
@@ -71,7 +71,7 @@ pub(crate) enum ReadError {
     /// The data could not be read.
     Bytes(String),
     /// The data is encrypted.
-    Sealed,
+    EncryptedData,
 }
 
 impl From<MetadataError> for ReadError {
@@ -95,10 +95,10 @@ impl Reader<'_> {
     ) -> Result<HashOutcome, MetadataError> {
         let stored_hashes = StoredHashes::of(version, attributes);
         if !stored_hashes.has_any() {
-            return Ok(HashOutcome::Nothing);
+            return Ok(HashOutcome::NoHash);
         }
         match self.compare(version, &stored_hashes).await {
-            Ok(problems) if problems.is_empty() => Ok(HashOutcome::Same {
+            Ok(problems) if problems.is_empty() => Ok(HashOutcome::Match {
                 bytes: version.size,
             }),
             Ok(problems) => Ok(HashOutcome::Other(problems)),
@@ -108,10 +108,10 @@ impl Reader<'_> {
             }
             // The version was lost with a region that an operator gave up, and is already listed as
             // lost.
-            Err(ReadError::Metadata(MetadataError::Lost)) => Ok(HashOutcome::Nothing),
+            Err(ReadError::Metadata(MetadataError::Lost)) => Ok(HashOutcome::NoHash),
             Err(ReadError::Metadata(error)) => Err(error),
             Err(ReadError::Bytes(reason)) => Ok(HashOutcome::Unreadable(reason)),
-            Err(ReadError::Sealed) => Ok(HashOutcome::Encrypted),
+            Err(ReadError::EncryptedData) => Ok(HashOutcome::Encrypted),
         }
     }
 
@@ -199,7 +199,7 @@ impl Reader<'_> {
             let window = at..range.end.min(at + WINDOW);
             for slice in self.metadata.slices(version.uid, window.clone()).await? {
                 if slice.seal.is_some() {
-                    return Err(ReadError::Sealed);
+                    return Err(ReadError::EncryptedData);
                 }
                 let from = window.start.max(slice.start);
                 let to = window.end.min(slice.start + slice.len);
@@ -249,14 +249,14 @@ impl<'v> StoredHashes<'v> {
                 && text.bytes().all(|b| b.is_ascii_hexdigit())
         };
         let etag = version.etag.as_str();
-        let counted = etag
+        let is_multipart_etag = etag
             .rsplit_once('-')
             .is_some_and(|(hex, count)| is_hex(hex) && count.parse::<u32>().is_ok());
         let checksum = attributes.checksum.as_ref();
         Self {
             whole_md5: is_hex(etag).then_some(etag),
             whole_checksum: checksum.filter(|stored| !stored.composite),
-            parts_md5: (counted && version.is_multipart).then_some(etag),
+            parts_md5: (is_multipart_etag && version.is_multipart).then_some(etag),
             parts_checksum: checksum.filter(|stored| stored.composite && version.is_multipart),
         }
     }

@@ -23,7 +23,7 @@ use holdfast_types::{
 
 use super::blob_problems::{self, FragmentState, ObservedFragment, Problem, Severity};
 use super::progress::Phase;
-use super::{OWNERS, Run, VerifyError, affected, record};
+use super::{MAX_REPORTED_OBJECTS, Run, VerifyError, affected, record};
 use crate::healing::file_check::FileCheck;
 
 /// The position in the listing of one drive's fragments.
@@ -52,7 +52,7 @@ impl Run<'_> {
         self.check_files(FileCheck::of(drives)).await?;
         let mut after = None;
         loop {
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
             let page = self.verifier.metadata.audit_blobs(after, PAGE).await?;
             let listings = self.list(&mut cursors, &page, after).await?;
             self.report.looked.blobs += page.blobs.len() as u64;
@@ -64,7 +64,7 @@ impl Run<'_> {
                     self.recheck_and_report(blob.blob, problems).await?;
                 }
                 self.watch.change(|progress| progress.done += 1);
-                self.checkpoint().await?;
+                self.throttle_or_stop().await?;
             }
             match page.end {
                 Some(end) => after = Some(end),
@@ -81,7 +81,7 @@ impl Run<'_> {
                 );
                 self.report.skip(Invariant::I6, &reason);
             }
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
         }
         Ok(())
     }
@@ -99,14 +99,19 @@ impl Run<'_> {
         for cursor in cursors {
             loop {
                 let after = cursor.after.as_ref();
-                let listed = match self.verifier.store.list(cursor.drive, after, LIST).await {
+                let listed = match self
+                    .verifier
+                    .store
+                    .list(cursor.drive, after, LIST_PAGE)
+                    .await
+                {
                     Ok(listed) => listed,
                     Err(error) => {
                         lists.unreadable.insert(cursor.drive, error.to_string());
                         break;
                     }
                 };
-                let is_last = listed.len() < LIST;
+                let is_last = listed.len() < LIST_PAGE;
                 let mut is_end = is_last;
                 for fragment in listed {
                     if page.end.is_some_and(|end| fragment.blob > end) {
@@ -125,7 +130,7 @@ impl Run<'_> {
                         self.check_unplaced(key.0, &key.1).await?;
                     }
                 }
-                self.checkpoint().await?;
+                self.throttle_or_stop().await?;
                 if is_end {
                     lists.listed.insert(cursor.drive);
                     break;
@@ -163,15 +168,15 @@ impl Run<'_> {
                 async move {
                     let index = id.index;
                     let state = match listings.of(drive, &id) {
-                        Listed::Yes
+                        Presence::Yes
                             if self.report.depth == Depth::Quick
                                 && listings.individual_drives.is_none() =>
                         {
-                            FragmentState::Good
+                            FragmentState::Valid
                         }
-                        Listed::Yes => self.check_fragment(location, drive, &id).await,
-                        Listed::No => FragmentState::Missing,
-                        Listed::Unknown(reason) => FragmentState::Unreadable(reason),
+                        Presence::Yes => self.check_fragment(location, drive, &id).await,
+                        Presence::No => FragmentState::Missing,
+                        Presence::Unknown(reason) => FragmentState::Unreadable(reason),
                     };
                     // Only a deep verification reads the blocks. At other depths a corrupt fragment
                     // looks intact, so trust the debt that records it as damaged.
@@ -180,8 +185,8 @@ impl Run<'_> {
                         .iter()
                         .any(|debt| debt.generation == placement.generation && debt.index == index);
                     let state = match state {
-                        FragmentState::Good if has_debt && self.report.depth != Depth::Deep => {
-                            FragmentState::Bad(
+                        FragmentState::Valid if has_debt && self.report.depth != Depth::Deep => {
+                            FragmentState::Damaged(
                                 "recorded as damaged and waiting for repair".to_owned(),
                             )
                         }
@@ -213,13 +218,13 @@ impl Run<'_> {
         };
         match self.verifier.store.stat(drive, id).await {
             Ok(found) if found != header => {
-                return FragmentState::Bad("it has a different layout or length".to_owned());
+                return FragmentState::Damaged("it has a different layout or length".to_owned());
             }
             Ok(_) => {}
             Err(error) => return state_from_error(error),
         }
         if self.report.depth != Depth::Deep {
-            return FragmentState::Good;
+            return FragmentState::Valid;
         }
         match self
             .verifier
@@ -227,9 +232,9 @@ impl Run<'_> {
             .check_fragment(location, id.index, drive)
             .await
         {
-            FragmentCheck::Good => FragmentState::Good,
+            FragmentCheck::Valid => FragmentState::Valid,
             FragmentCheck::Missing => FragmentState::Missing,
-            FragmentCheck::Corrupt(message) => FragmentState::Bad(message),
+            FragmentCheck::Corrupt(message) => FragmentState::Damaged(message),
             FragmentCheck::Unreadable(reason) => FragmentState::Unreadable(reason),
         }
     }
@@ -243,7 +248,7 @@ impl Run<'_> {
     ) -> Result<(), VerifyError> {
         if self.verifier.is_live {
             let mut debts = Vec::new();
-            for pause in RECHECKS {
+            for pause in RECHECK_PAUSES {
                 let Some(now) = self.verifier.metadata.audit_blob(blob).await? else {
                     return Ok(());
                 };
@@ -273,7 +278,9 @@ impl Run<'_> {
         if problems.iter().any(is_lost) {
             let now_ms = self.verifier.clock.now_ms();
             let metadata = &self.verifier.metadata;
-            let locked = metadata.audit_locked_owners(blob, now_ms, OWNERS).await?;
+            let locked = metadata
+                .audit_locked_owners(blob, now_ms, MAX_REPORTED_OBJECTS)
+                .await?;
             if !locked.is_empty() {
                 let finding = Finding {
                     invariant: Invariant::I17,
@@ -339,7 +346,7 @@ impl Run<'_> {
         }
         let mut found = self.verifier.metadata.audit_found(drive, fragment).await?;
         if self.verifier.is_live {
-            for pause in RECHECKS {
+            for pause in RECHECK_PAUSES {
                 let was_deleted = matches!(
                     self.verifier.store.stat(drive, fragment).await,
                     Err(StoreError::NotFound { .. } | StoreError::Unavailable { .. })
@@ -404,7 +411,7 @@ impl Run<'_> {
 
 fn is_known(found: &holdfast_metadata::repair::audit::FragmentAudit, drive: DriveId) -> bool {
     found.is_stray
-        || found.is_owed_there
+        || found.is_debt_target
         || found.placed.and_then(|named| named.drive()) == Some(drive)
 }
 
@@ -432,8 +439,8 @@ fn state_from_error(error: StoreError) -> FragmentState {
         StoreError::NotFound { .. } => FragmentState::Missing,
         StoreError::Corrupt {
             found: Some(other), ..
-        } => FragmentState::Another(*other),
-        StoreError::Corrupt { what: message, .. } => FragmentState::Bad(message),
+        } => FragmentState::WrongFragment(*other),
+        StoreError::Corrupt { what: message, .. } => FragmentState::Damaged(message),
         other => FragmentState::Unreadable(other.to_string()),
     }
 }
@@ -450,7 +457,7 @@ struct Listings {
     individual_drives: Option<BTreeMap<DriveId, Result<(), String>>>,
 }
 
-enum Listed {
+enum Presence {
     Yes,
     No,
     Unknown(String),
@@ -469,35 +476,35 @@ impl Listings {
         }
     }
 
-    fn of(&self, drive: DriveId, id: &FragmentId) -> Listed {
+    fn of(&self, drive: DriveId, id: &FragmentId) -> Presence {
         if let Some(drives) = &self.individual_drives {
             return match drives.get(&drive) {
-                Some(Ok(())) => Listed::Yes,
-                Some(Err(reason)) => Listed::Unknown(reason.clone()),
-                None => Listed::Unknown("the drive does not belong to this store".to_owned()),
+                Some(Ok(())) => Presence::Yes,
+                Some(Err(reason)) => Presence::Unknown(reason.clone()),
+                None => Presence::Unknown("the drive does not belong to this store".to_owned()),
             };
         }
         if self.listed.contains(&drive) {
             return match self.has.contains(&(drive, id.clone())) {
-                true => Listed::Yes,
-                false => Listed::No,
+                true => Presence::Yes,
+                false => Presence::No,
             };
         }
         let reason = self.unreadable.get(&drive).cloned();
-        Listed::Unknown(reason.unwrap_or_else(|| "the drive is unreachable".to_owned()))
+        Presence::Unknown(reason.unwrap_or_else(|| "the drive is unreachable".to_owned()))
     }
 }
 
 /// Blobs per page, which amounts to a few thousand fragments.
 const PAGE: usize = 500;
 /// Fragments per list request.
-const LIST: usize = 1000;
+const LIST_PAGE: usize = 1000;
 /// Number of fragments opened concurrently.
 const CONCURRENT_OPENS: usize = 8;
 /// The maximum number of fragments in a placement.
 const MAX_WIDTH: usize = Layout::MAX_K as usize + Layout::MAX_M as usize;
 /// Pauses between the rechecks of a suspected problem.
-const RECHECKS: [Duration; 4] = [
+const RECHECK_PAUSES: [Duration; 4] = [
     Duration::from_millis(100),
     Duration::from_millis(500),
     Duration::from_secs(2),

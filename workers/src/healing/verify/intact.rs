@@ -23,9 +23,9 @@ pub async fn first_damage(
     let mut first = None;
     for slice in metadata.slices(version.uid, 0..version.size).await? {
         let damage = match blobs.check_parity(&slice.blob).await {
-            ParityCheck::Fits => continue,
+            ParityCheck::Consistent => continue,
             ParityCheck::Wrong { .. } => "its parity does not match its data".to_owned(),
-            ParityCheck::NotWhole(cause) => {
+            ParityCheck::Incomplete(cause) => {
                 let debts = debts_of(blobs, &slice.blob).await;
                 if !debts.is_empty() {
                     metadata.report_debts(ReportDebts { debts }).await?;
@@ -46,7 +46,7 @@ async fn debts_of(blobs: &Blobs, location: &BlobLocation) -> Vec<Debt> {
         let kind = match blobs.check_fragment(location, fragment.index, drive).await {
             FragmentCheck::Missing => DebtKind::Missing,
             FragmentCheck::Corrupt(_) => DebtKind::Corrupt,
-            FragmentCheck::Good | FragmentCheck::Unreadable(_) => continue,
+            FragmentCheck::Valid | FragmentCheck::Unreadable(_) => continue,
         };
         debts.push(Debt {
             fragment,

@@ -24,7 +24,7 @@ impl Run<'_> {
             if let Some(check) = self.read(file_store).await {
                 checks.push((drive, check));
             }
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
         }
         let is_intact = |check: &JournalCheck| check.has_image && check.damaged.is_empty();
         let severity = match checks.iter().any(|(_, check)| is_intact(check)) {

@@ -100,8 +100,8 @@ pub(super) fn new_debts(
     let debt = |observed: &ObservedFragment| {
         let kind = match observed.state {
             FragmentState::Missing => DebtKind::Missing,
-            FragmentState::Bad(_) | FragmentState::Another(_) => DebtKind::Corrupt,
-            FragmentState::Good | FragmentState::Unreadable(_) => return None,
+            FragmentState::Damaged(_) | FragmentState::WrongFragment(_) => DebtKind::Corrupt,
+            FragmentState::Valid | FragmentState::Unreadable(_) => return None,
         };
         let mut known = blob.debts.iter();
         let is_known = known.any(|it| it.generation == generation && it.index == observed.index);

@@ -27,12 +27,12 @@ impl Run<'_> {
     async fn ownerless_slices(&mut self) -> Result<(), VerifyError> {
         let mut after = None;
         loop {
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
             let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_ownerless_slices(after, PAGE).await?;
             for (owner, blob) in found {
                 let message = format!("a reference to blob {blob} has the missing owner {owner}");
-                self.rows_finding(Invariant::Rows, message, None);
+                self.add_row_finding(Invariant::Rows, message, None);
             }
             match next {
                 Some(_) => after = next,
@@ -44,12 +44,12 @@ impl Run<'_> {
     async fn ownerless_parts(&mut self) -> Result<(), VerifyError> {
         let mut after = None;
         loop {
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
             let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_ownerless_parts(after, PAGE).await?;
             for owner in found {
                 let message = format!("parts belong to the missing version {owner}");
-                self.rows_finding(Invariant::Rows, message, None);
+                self.add_row_finding(Invariant::Rows, message, None);
             }
             match next {
                 Some(_) => after = next,
@@ -61,7 +61,7 @@ impl Run<'_> {
     async fn parts(&mut self) -> Result<(), VerifyError> {
         let mut after = None;
         loop {
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
             let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_bad_parts(after, PAGE).await?;
             for part in found {
@@ -75,7 +75,7 @@ impl Run<'_> {
                     part.slices.bytes,
                     part.slices.gaps
                 );
-                self.rows_finding(Invariant::Rows, message, None);
+                self.add_row_finding(Invariant::Rows, message, None);
             }
             match next {
                 Some(_) => after = next,
@@ -89,7 +89,7 @@ impl Run<'_> {
     async fn totals(&mut self) -> Result<(), VerifyError> {
         let mut after = BucketId(i64::MIN);
         loop {
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
             let Some(mut usage) = self.verifier.metadata.audit_usage(after, 1).await?.pop() else {
                 return Ok(());
             };
@@ -108,7 +108,7 @@ impl Run<'_> {
                     describe_totals(usage.told),
                     describe_totals(usage.counted)
                 );
-                self.rows_finding(Invariant::Rows, message, None);
+                self.add_row_finding(Invariant::Rows, message, None);
             }
         }
     }
@@ -130,7 +130,7 @@ impl Run<'_> {
     async fn count_in_pages(&mut self, usage: &UsageAudit) -> Result<Totals, VerifyError> {
         let (mut versions, mut bytes, mut next) = (0, 0, Some(Vec::new()));
         while let Some(after) = next {
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
             let metadata = &self.verifier.metadata;
             let page = metadata
                 .audit_usage_page(usage.bucket, &after, SUMMED_AT_ONCE)
@@ -153,7 +153,7 @@ impl Run<'_> {
     async fn change_log(&mut self) -> Result<(), VerifyError> {
         let mut after = 0;
         loop {
-            self.checkpoint().await?;
+            self.throttle_or_stop().await?;
             let page = self.verifier.metadata.audit_changes(after, PAGE).await?;
             self.report.looked.changes += page.rows;
             for change in page.bad {
@@ -183,7 +183,7 @@ impl Run<'_> {
                 }
             };
             let message = format!("{row}, and {now}");
-            self.rows_finding(Invariant::I12, message, Some(object.clone()));
+            self.add_row_finding(Invariant::I12, message, Some(object.clone()));
         }
         if change.is_vanished {
             let message = format!("{row}, but the version is missing and no removal was logged");
@@ -191,11 +191,11 @@ impl Run<'_> {
                 true => Invariant::I17,
                 false => Invariant::I12,
             };
-            self.rows_finding(invariant, message, Some(object.clone()));
+            self.add_row_finding(invariant, message, Some(object.clone()));
         }
         if let Some(lock) = change.forbidden {
             let message = format!("{row}, but the removed version had {lock}");
-            self.rows_finding(Invariant::I17, message, Some(object));
+            self.add_row_finding(Invariant::I17, message, Some(object));
         }
     }
 
@@ -208,7 +208,7 @@ impl Run<'_> {
                 "{}: {} rows, above the limit of {}",
                 queue.what, queue.found, queue.limit
             );
-            self.rows_finding(Invariant::I21, message, None);
+            self.add_row_finding(Invariant::I21, message, None);
         }
         if !self.verifier.is_live {
             self.report.skip(
@@ -219,7 +219,7 @@ impl Run<'_> {
             return Ok(());
         }
         for message in exceeded_budgets(self.verifier.blobs.memory_use()) {
-            self.rows_finding(Invariant::I21, message, None);
+            self.add_row_finding(Invariant::I21, message, None);
         }
         Ok(())
     }

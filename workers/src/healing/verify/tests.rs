@@ -96,7 +96,7 @@ async fn put(world: &World, bucket: &str, key: &str, bytes: &[u8]) {
         bucket: bucket.to_owned(),
         key: key.as_bytes().to_vec(),
         blob: Some(blob),
-        taken_len: None,
+        prefix_len: None,
         etag: md5_hex(bytes),
         attributes: Attributes {
             checksum: Some(sha256(bytes)),
@@ -187,7 +187,7 @@ async fn verify(world: &World, depth: Depth, is_live: bool) -> Report {
         region: world.region.clone(),
         grace_ms: DAY_MS,
         is_live,
-        patience: Duration::from_millis(700),
+        wait_budget: Duration::from_millis(700),
     };
     let watch = Watch::new();
     let report = verifier.run(depth, &watch, &CancellationToken::new()).await;
@@ -534,7 +534,7 @@ async fn an_empty_object_of_a_customers_key_is_whole() {
         bucket: "films".to_owned(),
         key: b"empty".to_vec(),
         blob: None,
-        taken_len: None,
+        prefix_len: None,
         etag: "0123456789abcdef0123456789abcdef".to_owned(),
         attributes: Attributes {
             checksum: Some(sha256(b"")),
@@ -618,7 +618,7 @@ async fn fragments_that_no_row_explains_are_told_once_they_are_old() {
             seen_on: None,
             quarantine_ms: DAY_MS,
         };
-        world.metadata.note_found(note).await.unwrap();
+        world.metadata.record_found_fragment(note).await.unwrap();
     }
     let report = verify(&world, Depth::Quick, false).await;
     assert!(report.is_whole(), "{:#?}", report.broken);
@@ -680,7 +680,7 @@ async fn it_stops_when_it_is_told_to() {
         region: world.region.clone(),
         grace_ms: DAY_MS,
         is_live: false,
-        patience: Duration::ZERO,
+        wait_budget: Duration::ZERO,
     };
     let stop = CancellationToken::new();
     stop.cancel();

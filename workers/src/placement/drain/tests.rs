@@ -72,7 +72,7 @@ async fn assert_whole(world: &World) {
         assert_eq!(drives.len(), 6);
         for (drive, id) in location.fragments() {
             let check = world.blobs.check_fragment(&location, id.index, drive).await;
-            assert_eq!(check, holdfast_erasure::FragmentCheck::Good, "{id}");
+            assert_eq!(check, holdfast_erasure::FragmentCheck::Valid, "{id}");
         }
     }
 }

@@ -51,7 +51,7 @@ impl Run<'_> {
     async fn add_if_intact(&self, copy: &mut BlobLocation, index: FragmentIndex, drive: DriveId) {
         let at = usize::from(index.0);
         if copy.placement.drives.get(at) == Some(&None)
-            && self.blobs.check_fragment(copy, index, drive).await == FragmentCheck::Good
+            && self.blobs.check_fragment(copy, index, drive).await == FragmentCheck::Valid
         {
             copy.placement.drives[at] = Some(drive);
         }

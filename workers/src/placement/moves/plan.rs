@@ -82,7 +82,11 @@ impl Run<'_> {
                 DebtState::NeedsOtherDrive(corrupt) => needs_drive.push((debt.index, corrupt)),
             }
         }
-        let mut excluded: Vec<DriveId> = placed.owed.iter().filter_map(|debt| debt.meant).collect();
+        let mut excluded: Vec<DriveId> = placed
+            .owed
+            .iter()
+            .filter_map(|debt| debt.intended_drive_id)
+            .collect();
         excluded.extend(steps.iter().map(|step| step.to));
         let indices: Vec<FragmentIndex> = needs_drive.iter().map(|it| it.0).collect();
         let is_usable = |(index, to): &(FragmentIndex, DriveId)| {
@@ -110,13 +114,13 @@ impl Run<'_> {
     }
 
     async fn check(&self, location: &BlobLocation, debt: &FragmentDebt) -> DebtState {
-        let drive = location.placement.drives[usize::from(debt.index.0)].or(debt.meant);
+        let drive = location.placement.drives[usize::from(debt.index.0)].or(debt.intended_drive_id);
         let Some(drive) = drive.filter(|it| self.state(*it).readable()) else {
             return DebtState::NeedsOtherDrive(None);
         };
         let is_online = self.state(drive) == DriveState::Online;
         match self.blobs.check_fragment(location, debt.index, drive).await {
-            FragmentCheck::Good => DebtState::Intact(drive),
+            FragmentCheck::Valid => DebtState::Intact(drive),
             FragmentCheck::Missing if is_online => DebtState::Missing(drive),
             FragmentCheck::Corrupt(_) if is_online => DebtState::NeedsOtherDrive(Some(drive)),
             FragmentCheck::Missing | FragmentCheck::Corrupt(_) | FragmentCheck::Unreadable(_) => {

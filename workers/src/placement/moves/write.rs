@@ -4,7 +4,7 @@
 //! A source fragment that turns out to be damaged is reported as a *debt*, the row that queues its
 //! repair.
 
-use holdfast_erasure::{Blobs, CopyError, FragmentCheck, RebuildError, Rebuilt};
+use holdfast_erasure::{Blobs, CopyError, FragmentCheck, RebuildError, RebuildOutcome};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_types::mutant::{self, Mutant};
@@ -89,12 +89,12 @@ impl Run<'_> {
         &self,
         location: &BlobLocation,
         targets: &[(FragmentIndex, DriveId)],
-    ) -> Result<Vec<Rebuilt>, String> {
+    ) -> Result<Vec<RebuildOutcome>, String> {
         let mut reason = match self.blobs.rebuild(location.clone(), targets).await {
             Err(error @ RebuildError::Unavailable { .. }) => error.to_string(),
             result => return result.map_err(|error| error.to_string()),
         };
-        let locations = self.metadata.everywhere(location.blob).await;
+        let locations = self.metadata.placements_in_all_regions(location.blob).await;
         let mut locations = locations.map_err(|error| error.to_string())?;
         locations.retain(|it| it.placement.region != location.placement.region);
         self.blobs.sort_nearest_first(&mut locations);
@@ -134,7 +134,7 @@ impl Run<'_> {
                 continue;
             }
             let check = self.blobs.check_fragment(location, id.index, drive).await;
-            intact += u8::from(check == FragmentCheck::Good);
+            intact += u8::from(check == FragmentCheck::Valid);
             if intact == location.placement.layout.k() {
                 return true;
             }
@@ -143,11 +143,11 @@ impl Run<'_> {
     }
 
     /// Keeps a step if its fragment is durable and reads back intact.
-    async fn accept(&self, work: &mut JobState, step: Step, result: Rebuilt) {
+    async fn accept(&self, work: &mut JobState, step: Step, result: RebuildOutcome) {
         let result = match result {
-            Rebuilt::Failed(_) if mutant::active(Mutant::SettleUnwritten) => Ok(()),
-            Rebuilt::Failed(reason) => Err(reason),
-            Rebuilt::Written | Rebuilt::AlreadyThere => {
+            RebuildOutcome::Failed(_) if mutant::active(Mutant::SettleUnwritten) => Ok(()),
+            RebuildOutcome::Failed(reason) => Err(reason),
+            RebuildOutcome::Written | RebuildOutcome::AlreadyExists => {
                 self.read_back(&work.placed.blob, step).await
             }
         };
@@ -195,7 +195,7 @@ pub(crate) fn read_back_result(
 ) -> Result<(), String> {
     let replace = "replace that drive if this repeats";
     let (cause, next_step) = match check {
-        FragmentCheck::Good => return Ok(()),
+        FragmentCheck::Valid => return Ok(()),
         FragmentCheck::Missing => ("it is missing".to_owned(), replace),
         FragmentCheck::Corrupt(cause) => (cause, replace),
         FragmentCheck::Unreadable(cause) => (cause, "it will be retried"),

@@ -164,9 +164,9 @@ async fn too_little_is_not_worth_it() {
     rounds(&mut rebalance).await;
     assert_eq!(
         handle.status(),
-        Rebalancing {
+        RebalanceStatus {
             worst_permille: handle.status().worst_permille,
-            ..Rebalancing::default()
+            ..RebalanceStatus::default()
         }
     );
 }

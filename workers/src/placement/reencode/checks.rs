@@ -94,7 +94,7 @@ impl Reencoder {
                 }
                 // The blob has not been copied to this region yet. That copy may still be written
                 // in the layout of the former storage class, so check again later.
-                None if check.is_owed => settle.postponed.push(postponed(&check)),
+                None if check.has_pending_copies => settle.postponed.push(postponed(&check)),
                 None => settle.done.push(check.number),
             }
         }

@@ -20,7 +20,7 @@ use holdfast_types::{BlobId, BlobLocation, Generation, Placement, Region, Scheme
 
 use super::target::describe;
 use crate::placement::moves::{Targets, check_new, read_back_result};
-use crate::placement::rewrite::{Debts, Drives, End, Result, Rewrite};
+use crate::placement::rewrite::{Debts, Drives, Result, Rewrite, RewriteResult};
 
 /// The result of moving one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,8 +142,8 @@ impl Rewrite<BlobLocation, Outcome> for Move<'_> {
         self.metadata.abandon_move(blob, generation).await
     }
 
-    async fn outcome(&self, old: &BlobLocation, end: End) -> Result<Outcome> {
-        if let End::Committed { stored_bytes } = end {
+    async fn outcome(&self, old: &BlobLocation, end: RewriteResult) -> Result<Outcome> {
+        if let RewriteResult::Committed { stored_bytes } = end {
             return Ok(Outcome::Moved { stored_bytes });
         }
         // The move was not committed. If the old generation is still current, no other move or

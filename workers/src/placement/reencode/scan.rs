@@ -8,7 +8,9 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::Bucket;
-use holdfast_metadata::objects::protection::{Scan, Strengthen, Underprotected, WeakBlob};
+use holdfast_metadata::objects::protection::{
+    QueueUnderprotected, Scan, Underprotected, UnderprotectedBlob,
+};
 use holdfast_metadata::placement::reencode::{BlobOwner, Cursor};
 
 use super::Reencoder;
@@ -73,7 +75,7 @@ impl Reencoder {
                 .scheme_to_protect(&visited.blob, &owner, &drives)
                 .is_some()
             {
-                blobs.push(WeakBlob {
+                blobs.push(UnderprotectedBlob {
                     blob: visited.blob.blob,
                     region: self.region.clone(),
                     owner,
@@ -81,11 +83,11 @@ impl Reencoder {
             }
         }
         if !blobs.is_empty() {
-            let command = Strengthen {
+            let command = QueueUnderprotected {
                 blobs,
                 are_owners_stored: true,
             };
-            self.metadata.strengthen(command).await?;
+            self.metadata.queue_underprotected(command).await?;
         }
         Ok(Scan::At(bucket.name, cursor))
     }

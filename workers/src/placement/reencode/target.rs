@@ -34,7 +34,7 @@ pub(crate) fn scheme_of(policy: &Policy, key: &[u8], region: &Region, len: u64) 
 }
 
 /// Returns whether a blob has the layout of `scheme` and is stored in its pool.
-fn is_stored_by(blob: &BlobLocation, scheme: &Scheme, drives: &[Drive]) -> bool {
+fn matches_scheme(blob: &BlobLocation, scheme: &Scheme, drives: &[Drive]) -> bool {
     blob.placement.layout == scheme.layout && Pool::of(&blob.placement, drives) == scheme.pool
 }
 
@@ -143,7 +143,7 @@ impl Policies {
         let requirements = self.requirements(&blob.placement.region, blob.len, owners)?;
         let is_strong_enough = current.m() >= requirements.parity;
         let wanted: Vec<&Scheme> = requirements.of_hottest().collect();
-        let suits_one = wanted.iter().any(|it| is_stored_by(blob, it, drives));
+        let suits_one = wanted.iter().any(|it| matches_scheme(blob, it, drives));
         if is_strong_enough && (wanted.is_empty() || suits_one) {
             return None;
         }
@@ -226,13 +226,13 @@ impl JobTargets {
             drives,
             owners: BTreeMap::new(),
         };
-        let contested: Vec<BlobId> = page
+        let candidates: Vec<BlobId> = page
             .iter()
             .filter(|visited| targets.of(visited).is_some())
             .map(|visited| visited.blob.blob)
             .collect();
-        let owners = metadata.blob_owners(&contested).await?;
-        targets.owners = contested.into_iter().zip(owners).collect();
+        let owners = metadata.blob_owners(&candidates).await?;
+        targets.owners = candidates.into_iter().zip(owners).collect();
         Ok(targets)
     }
 
@@ -244,7 +244,7 @@ impl JobTargets {
         let (region, current) = (&blob.placement.region, blob.placement.layout);
         let policy = self.policies.storing_policy(class, &self.bucket_policy)?;
         let target = scheme_of(policy, &visited.key, region, blob.len);
-        if visited.made_by == self.job || is_stored_by(blob, &target, &self.drives) {
+        if visited.made_by == self.job || matches_scheme(blob, &target, &self.drives) {
             return None;
         }
         let Some(owners) = self.owners.get(&blob.blob) else {

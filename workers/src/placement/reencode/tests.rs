@@ -376,7 +376,7 @@ async fn what_is_refused_at_the_end_leaves_the_old_generation_whole() {
     let location = before.clone();
     for (drive, id) in location.fragments() {
         let check = world.blobs.check_fragment(&location, id.index, drive);
-        assert_eq!(check.await, FragmentCheck::Good, "{id}");
+        assert_eq!(check.await, FragmentCheck::Valid, "{id}");
     }
 }
 

@@ -151,7 +151,7 @@ async fn what_was_written_without_a_zone_is_spread_when_it_is_back() {
     let found = field.count().await;
     assert_eq!((found.blobs, found.movable), (10, 0));
     rounds(&mut field.spreader).await;
-    assert_eq!(field.handle.status(), Spreading::default());
+    assert_eq!(field.handle.status(), SpreadStats::default());
     assert_eq!(
         field.spreader.doing(),
         "0 fragments moved to other zones or nodes; 10 blobs are waiting for drives that are \
@@ -180,7 +180,7 @@ async fn what_can_not_move_now_is_tried_again() {
         field.world.store.fault(drive.id, MemoryFault::Commit);
     }
     assert_eq!(field.spread().await, 0);
-    assert_eq!(field.spreader.planner.backoff, SETTLE_DELAY);
+    assert_eq!(field.spreader.planner.backoff, START_DELAY);
     assert!(!field.spreader.planner.obstacle.is_empty());
     rounds(&mut field.spreader).await;
     assert_eq!(field.handle.status().moved_fragments, 0, "one try a count");

@@ -14,7 +14,7 @@ use holdfast_metadata::repair::move_tasks::CLAIM_MS;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::FragmentStore;
 
-use crate::placement::moves::{MOVING, Mover, Outcome, Role, Task};
+use crate::placement::moves::{MOVE_LEASE, Mover, Outcome, Role, Task};
 use crate::runner::{WorkerTable, Workers};
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -25,7 +25,7 @@ const BUSY_FOR: Duration = Duration::from_secs(5);
 /// Interval between renewals of a claim. Two renewals may be lost before the claim expires.
 const RENEW_EVERY: Duration = Duration::from_millis(CLAIM_MS / 4);
 /// The longest pause after a task, at a pace of 50%.
-const LONGEST_REST: Duration = Duration::from_secs(10);
+const MAX_REST: Duration = Duration::from_secs(10);
 
 /// Runs in every worker process of a cluster, without a lease.
 pub struct MoveWorker {
@@ -78,7 +78,7 @@ impl MoveWorker {
         let Ok(task) = serde_json::from_str::<Task>(&claimed.jobs) else {
             mover.metadata.report_task(Some("[]".to_owned())).await?;
             return Err(WorkError::Waiting(format!(
-                "can't read a task of the process with the lease `{MOVING}`, which may run a newer release"
+                "can't read a task of the process with the lease `{MOVE_LEASE}`, which may run a newer release"
             )));
         };
         let outcomes = tokio::select! {
@@ -112,7 +112,7 @@ impl Worker for MoveWorker {
     }
 
     /// Returns 100%, because each task carries the throttle of the worker that posted it.
-    fn usual_pace(&self) -> u8 {
+    fn default_pace(&self) -> u8 {
         100
     }
 
@@ -136,18 +136,18 @@ impl Worker for MoveWorker {
             .iter()
             .all(|it| it.blocked > 0 && it.written() == 0)
         {
-            self.rest = LONGEST_REST;
+            self.rest = MAX_REST;
             return Ok(Progress::Idle);
         }
         let pace = u32::from(task.style.pace_percent.clamp(1, 100));
-        self.rest = began.elapsed().min(LONGEST_REST) * (100 - pace) / pace;
+        self.rest = began.elapsed().min(MAX_REST) * (100 - pace) / pace;
         Ok(match self.rest.is_zero() {
             true => Progress::Busy,
             false => Progress::Idle,
         })
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn wakeup_queue(&mut self) -> Option<Queue> {
         let is_busy = self.last_task.is_some_and(|at| at.elapsed() < BUSY_FOR);
         (!is_busy).then_some(Queue::MoveTasks)
     }

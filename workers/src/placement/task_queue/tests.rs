@@ -10,7 +10,7 @@ use holdfast_metadata::repair::move_tasks::CLAIM_MS;
 use holdfast_types::{FragmentIndex, FragmentStore, Generation};
 
 use super::*;
-use crate::placement::moves::MOVING;
+use crate::placement::moves::MOVE_LEASE;
 use crate::testing::World;
 use crate::worker::{Progress, Worker};
 
@@ -31,7 +31,7 @@ fn helper(world: &World) -> MoveWorker {
 /// others.
 async fn queue_with_a_posted_task(world: &World, damage: DebtKind) -> TaskQueue {
     let mut task_queue = TaskQueue::new(
-        mover(world, world.take_lease(MOVING).await),
+        mover(world, world.take_lease(MOVE_LEASE).await),
         "repair",
         Kind::Repair,
     );
@@ -123,7 +123,7 @@ async fn a_frozen_helper_changes_nothing_once_its_task_is_taken_back_or_the_leas
             "a claimed task is left alone"
         );
         if has_lease_moved {
-            world.take_lease(MOVING).await;
+            world.take_lease(MOVE_LEASE).await;
         } else {
             world.clock.advance_ms(CLAIM_MS + 1);
             task_queue.collect(&mut Vec::new()).await.unwrap();

@@ -24,12 +24,12 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// ends it after 30 s without a statement.
 const DEADLINE: Duration = Duration::from_secs(20);
 /// How long a drive that failed or was slow is the last choice.
-const AVOIDED_FOR: Duration = Duration::from_secs(60);
+const AVOID_PERIOD: Duration = Duration::from_secs(60);
 
 /// Returns whether a drive may store journal files. A full drive stores them in its reserve.
 /// Deleted data is freed only after the journal has recorded the delete, so a full store could
 /// otherwise never free space.
-pub(super) fn may_hold(drive: &Drive) -> bool {
+pub(super) fn can_store_journal(drive: &Drive) -> bool {
     drive.state == DriveState::Online || drive.is_full()
 }
 
@@ -71,16 +71,16 @@ pub(super) fn choose<'d>(
 /// Returns whether copies on `holders` survive the loss of one node, or of one drive if there is
 /// only one node. In a region with only two nodes or drives, one copy is enough while the other is
 /// not writable, so that the journal continues.
-pub(super) fn is_enough(holders: &[&Drive], drives: &[Drive]) -> bool {
+pub(super) fn has_enough_copies(holders: &[&Drive], drives: &[Drive]) -> bool {
     let staying = Vec::from_iter(drives.iter().filter(|it| it.state != DriveState::Draining));
-    let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
+    let writable = Vec::from_iter(drives.iter().filter(|it| can_store_journal(it)));
     let nodes = |drives: &[&Drive]| BTreeSet::from_iter(drives.iter().map(|it| &it.node)).len();
     let needed = |all: usize, writable: usize| if all > 2 { 2 } else { writable.max(1) };
     nodes(holders) >= needed(nodes(&staying), nodes(&writable))
         && holders.len() >= needed(staying.len(), writable.len())
 }
 
-/// Writes each file to `copies` drives, or to fewer if that [`is_enough`]. The maintenance worker
+/// Writes each file to `copies` drives, or to fewer if that [`has_enough_copies`]. The maintenance worker
 /// adds missing copies later.
 pub(super) struct Holders {
     region: JournalDrives,
@@ -103,7 +103,7 @@ impl Holders {
 
     /// Whether the next file would stay out of the reserves of full drives.
     pub(super) fn have_free_space(&self, drives: &[Drive]) -> bool {
-        let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
+        let writable = Vec::from_iter(drives.iter().filter(|it| can_store_journal(it)));
         !self.next(&[], &writable).iter().any(|it| it.is_full())
     }
 
@@ -143,11 +143,11 @@ impl FileSink for Holders {
     async fn store(&mut self, name: &FileName, file: Bytes) -> io::Result<()> {
         let (began, is_last, name) = (Instant::now(), name.is_last, name.to_string());
         self.avoided
-            .retain(|_, since| since.elapsed() < AVOIDED_FOR);
+            .retain(|_, since| since.elapsed() < AVOID_PERIOD);
         let (drives, files) = (self.region.drives.drives(), self.region.files.clone());
-        let mut untried: Vec<&Drive> = drives.iter().filter(|it| may_hold(it)).collect();
+        let mut untried: Vec<&Drive> = drives.iter().filter(|it| can_store_journal(it)).collect();
         let mut failure = io::Error::other("too few nodes or drives are writable");
-        if !is_enough(&untried, &drives) {
+        if !has_enough_copies(&untried, &drives) {
             return Err(failure);
         }
         // `counted` are the drives that have the file or are expected to.
@@ -160,7 +160,7 @@ impl FileSink for Holders {
                 let (id, write) = (drive.id, files.write(drive.id, &name, file.clone()));
                 writes.push(async move { (id, write.await) });
             }
-            let is_safe = is_enough(
+            let is_safe = has_enough_copies(
                 &Vec::from_iter(drives.iter().filter(|it| stored.contains(&it.id))),
                 &drives,
             );
@@ -239,8 +239,13 @@ mod tests {
             .iter_mut()
             .for_each(|it| it.state = DriveState::NotResponding);
         let one_node = [&drives[0], &drives[1]];
-        assert!(is_enough(&[&drives[0], &drives[2]], &drives));
-        assert!(!is_enough(&one_node, &cut_off) && !is_enough(&one_node, &drives[..4]));
-        assert!(is_enough(&one_node, &cut_off[..4]) && !is_enough(&one_node[..1], &drives[..2]));
+        assert!(has_enough_copies(&[&drives[0], &drives[2]], &drives));
+        assert!(
+            !has_enough_copies(&one_node, &cut_off) && !has_enough_copies(&one_node, &drives[..4])
+        );
+        assert!(
+            has_enough_copies(&one_node, &cut_off[..4])
+                && !has_enough_copies(&one_node[..1], &drives[..2])
+        );
     }
 }

@@ -22,12 +22,12 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::JournalDrives;
-use super::holders::{choose, may_hold};
+use super::holders::{can_store_journal, choose};
 use super::merging::MERGE_AGE_MS;
 use crate::WorkerConfig;
-use crate::worker::{Advance, Progress, WorkError, Worker};
+use crate::worker::{Progress, ProgressCounts, WorkError, Worker};
 
-const SHORTEST_PAUSE: Duration = Duration::from_secs(60);
+const MIN_PAUSE: Duration = Duration::from_secs(60);
 /// Listing takes longer with more files, so the pause grows with them.
 const PAUSE_PER_FILE: Duration = Duration::from_millis(2);
 /// Every copy is read about once in this time.
@@ -50,7 +50,7 @@ pub struct JournalMaintenance {
     /// Files without an intact copy. They stay on the drives, in case the damage happened while reading.
     unreadable: BTreeSet<FileName>,
     /// Drives that refused a copy in the last round.
-    refusing: BTreeSet<DriveId>,
+    failed_drives: BTreeSet<DriveId>,
     failed_rounds: u32,
     /// Whether the drives changed before this round. The writer may still store a segment on the
     /// former drives without this round seeing it, so another round follows soon.
@@ -97,7 +97,7 @@ impl JournalMaintenance {
             // Random, so that restarts don't verify the same files again and again.
             next_verified: Uuid::new_v4().as_fields().0 as usize,
             unreadable: BTreeSet::new(),
-            refusing: BTreeSet::new(),
+            failed_drives: BTreeSet::new(),
             failed_rounds: 0,
             follows_change: false,
             merged_up_to: None,
@@ -127,7 +127,7 @@ impl JournalMaintenance {
         // that it lost would look like an obsolete side branch.
         let is_current = matches!(self.region.is_database_current().await, Ok(true));
         let points = match is_current {
-            true => self.region.exchange_points(&survey).await?,
+            true => self.region.sync_restore_points(&survey).await?,
             false => Vec::new(),
         };
         let now_ms = self.region.metadata.trusted_ms();
@@ -168,7 +168,7 @@ impl JournalMaintenance {
             }
         }
         let first = chain.last().map_or(head, |it| it.segment);
-        chain.retain(|it| it.segment >= journal.kept_from() || retained.contains(it));
+        chain.retain(|it| it.segment >= journal.oldest_retained_segment() || retained.contains(it));
         chain.extend(
             retained
                 .iter()
@@ -236,7 +236,8 @@ impl JournalMaintenance {
         let names = self.round.survey.files.keys().copied();
         names
             .filter(|it| {
-                (it.segment < journal.kept_from() && !retained.contains(it)) || is_side_branch(it)
+                (it.segment < journal.oldest_retained_segment() && !retained.contains(it))
+                    || is_side_branch(it)
             })
             .collect()
     }
@@ -244,8 +245,9 @@ impl JournalMaintenance {
     /// Tasks for the files that lack a copy, and for the next ones to verify.
     fn plan_copies(&mut self, chain: &[FileName], copies: usize) -> Vec<Task> {
         let Round { drives, survey, .. } = &self.round;
-        let mut candidates: Vec<&Drive> = drives.iter().filter(|it| may_hold(it)).collect();
-        let mut failing = std::mem::take(&mut self.refusing);
+        let mut candidates: Vec<&Drive> =
+            drives.iter().filter(|it| can_store_journal(it)).collect();
+        let mut failing = std::mem::take(&mut self.failed_drives);
         failing.extend(survey.failures.iter().map(|it| it.0));
         // Avoid the drives that failed, unless too few others are left. Then they are tried again,
         // so that the failure is reported.
@@ -322,7 +324,7 @@ impl JournalMaintenance {
     }
 
     fn pause(&self) -> Duration {
-        SHORTEST_PAUSE.max(PAUSE_PER_FILE.mul_f64(self.round.survey.files.len() as f64))
+        MIN_PAUSE.max(PAUSE_PER_FILE.mul_f64(self.round.survey.files.len() as f64))
     }
 
     fn have_drives_changed(&self) -> bool {
@@ -330,7 +332,7 @@ impl JournalMaintenance {
             BTreeSet::from_iter(
                 drives
                     .iter()
-                    .map(|it| (it.id, it.state.readable(), may_hold(it))),
+                    .map(|it| (it.id, it.state.readable(), can_store_journal(it))),
             )
         };
         states(&self.round.drives) != states(&self.region.drives.known_drives())
@@ -371,14 +373,14 @@ impl Worker for JournalMaintenance {
             .map(|task: Task| this.run(task))
             .buffer_unordered(TASKS_AT_ONCE);
         let outcomes: Vec<Result<(), TaskError>> = outcomes.collect().await;
-        for trouble in outcomes.into_iter().filter_map(Result::err) {
-            self.round.failure = Some(match trouble {
+        for task_error in outcomes.into_iter().filter_map(Result::err) {
+            self.round.failure = Some(match task_error {
                 TaskError::Unreadable(name) => {
                     self.unreadable.insert(name);
                     format!("no drive has an intact copy of the journal file {name}")
                 }
                 TaskError::Refused(drive, error) => {
-                    self.refusing.insert(drive);
+                    self.failed_drives.insert(drive);
                     format!("can't copy the metadata journal to drive {drive}: {error}")
                 }
             });
@@ -420,9 +422,9 @@ impl Worker for JournalMaintenance {
         format!("{} journal files", self.round.survey.files.len())
     }
 
-    fn advance(&self) -> Option<Advance> {
+    fn advance(&self) -> Option<ProgressCounts> {
         let (left, total) = (self.round.tasks.len() as u64, self.round.total as u64);
-        (left > 0).then(|| Advance {
+        (left > 0).then(|| ProgressCounts {
             done: total - left,
             total,
             unit: "files",

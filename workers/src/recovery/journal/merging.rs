@@ -7,7 +7,7 @@ use holdfast_metadata::recovery::row_journal::{JournalError, MergedFile, Run, Su
 use holdfast_types::DriveId;
 
 use super::JournalDrives;
-use super::holders::{choose, is_enough, may_hold};
+use super::holders::{can_store_journal, choose, has_enough_copies};
 
 /// Minimum age for merging. A recovery can stop only at the end of a file, so recent files stay
 /// separate: a recent mistake can then be undone to within seconds.
@@ -19,7 +19,7 @@ impl JournalDrives {
     /// worker deletes them.
     pub(super) async fn merge(&self, mut run: Run, survey: &Survey) -> Result<(), JournalError> {
         let (copies, drives) = (self.wanted_copies().await?, self.drives.drives());
-        let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
+        let writable = Vec::from_iter(drives.iter().filter(|it| can_store_journal(it)));
         while let Some(merged) = run.merge_next(&*self.files, survey).await? {
             let holders = choose(
                 Vec::new(),
@@ -27,7 +27,7 @@ impl JournalDrives {
                 &survey.files[&merged.replaces[0]],
                 copies,
             );
-            if !is_enough(&holders, &drives) {
+            if !has_enough_copies(&holders, &drives) {
                 return Err(io::Error::other("too few nodes or drives are writable").into());
             }
             for drive in holders {

@@ -17,13 +17,13 @@ use holdfast_types::DriveId;
 use tokio::time::timeout;
 
 use super::JournalDrives;
-use super::holders::{choose, may_hold};
+use super::holders::{can_store_journal, choose};
 
 const WRITES_AT_ONCE: usize = 64;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of drives that are asked for their mark. The first response is used, so one dead node
 /// causes no delay.
-const MARKS_READ: usize = 4;
+const MARK_READ_DRIVES: usize = 4;
 
 impl JournalDrives {
     /// Writes the records of `points` to all drives of the region. The maintenance worker adds
@@ -66,7 +66,7 @@ impl JournalDrives {
         let drives = self.drives.known_drives();
         let readable = Vec::from_iter(drives.iter().filter(|it| it.state.readable()));
         let chosen = Vec::from_iter(
-            choose(Vec::new(), &readable, &[], MARKS_READ)
+            choose(Vec::new(), &readable, &[], MARK_READ_DRIVES)
                 .iter()
                 .map(|it| it.id),
         );
@@ -75,7 +75,7 @@ impl JournalDrives {
 
     /// Synchronises the restore points between the database and the drives, so that both have the
     /// newest record of each. Returns the points that have not expired.
-    pub(super) async fn exchange_points(
+    pub(super) async fn sync_restore_points(
         &self,
         survey: &Survey,
     ) -> Result<Vec<RestorePoint>, MetadataError> {
@@ -111,7 +111,7 @@ impl JournalDrives {
         let drives = self.drives.known_drives();
         drives
             .iter()
-            .filter(|it| may_hold(it))
+            .filter(|it| can_store_journal(it))
             .map(|it| it.id)
             .collect()
     }

@@ -26,11 +26,11 @@ use crate::worker::{Progress, WorkError, Worker};
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// How long a chain with pending changes may stall before another process continues it.
-const TAKEOVER: Duration = Duration::from_secs(3);
+const TAKEOVER_AFTER: Duration = Duration::from_secs(3);
 /// How often a gateway checks the chain.
 const STANDBY_PERIOD: Duration = Duration::from_secs(3);
-/// [`TAKEOVER`] for a gateway. It spans two checks, which gives a worker time to take over first.
-const STANDBY_TAKEOVER: Duration = Duration::from_secs(5);
+/// [`TAKEOVER_AFTER`] for a gateway. It spans two checks, which gives a worker time to take over first.
+const STANDBY_TAKEOVER_AFTER: Duration = Duration::from_secs(5);
 /// How often the policies are read for the number of copies.
 const POLICY_PERIOD: Duration = Duration::from_secs(30);
 /// Bounds on the rows of a walk in one segment. After a slow step the number shrinks. Otherwise the
@@ -56,7 +56,7 @@ pub struct JournalWriter {
     own_stamp: Option<u64>,
     walk_rows: usize,
     /// Number of attempts since the last confirmed segment.
-    unconfirmed: u32,
+    unconfirmed_attempts: u32,
     is_failing: bool,
     doing: String,
 }
@@ -76,7 +76,7 @@ impl JournalWriter {
             is_standby: false,
             own_stamp: None,
             walk_rows: MAX_WALK_ROWS,
-            unconfirmed: 0,
+            unconfirmed_attempts: 0,
             is_failing: false,
             doing: "waiting for drives".to_owned(),
         }
@@ -149,16 +149,17 @@ impl JournalWriter {
         }
         // Stop retrying while the database rejects writes: no segment could be confirmed, and no
         // new changes can arise.
-        if self.unconfirmed > 1 && self.region.metadata.writable().is_err() {
+        if self.unconfirmed_attempts > 1 && self.region.metadata.writable().is_err() {
             return Ok(Progress::Idle);
         }
         // After a failure, write the changes without a part of the walk, because the walk may have
         // caused the failure.
-        let walks = may_walk && self.unconfirmed == 0;
+        let walks = may_walk && self.unconfirmed_attempts == 0;
         let progress = self.write(if walks { self.walk_rows } else { 0 }).await;
         if walks {
-            let is_prompt = self.unconfirmed == 0 && self.step_began.elapsed() < TAKEOVER;
-            let rows = if is_prompt {
+            let is_fast =
+                self.unconfirmed_attempts == 0 && self.step_began.elapsed() < TAKEOVER_AFTER;
+            let rows = if is_fast {
                 self.walk_rows * 2
             } else {
                 self.walk_rows / 4
@@ -174,17 +175,17 @@ impl JournalWriter {
         // A new process also counts the time that the chain stalled before the process started.
         // Otherwise a worker that restarts every few seconds would never write.
         let age = journal.recovery_point().age_ms.map(Duration::from_millis);
-        if self.is_new && age.is_some_and(|it| it >= TAKEOVER) {
+        if self.is_new && age.is_some_and(|it| it >= TAKEOVER_AFTER) {
             return true;
         }
-        self.stalled_for(journal.stamp) >= TAKEOVER
+        self.stalled_for(journal.stamp) >= TAKEOVER_AFTER
             || !journal.is_current
             || self.segments.wrote_last(journal)
     }
 
     /// Whether a gateway writes the segment after `stamp` now.
     async fn should_take_over(&mut self, stamp: u64) -> Result<bool, JournalError> {
-        if self.stalled_for(stamp) < STANDBY_TAKEOVER {
+        if self.stalled_for(stamp) < STANDBY_TAKEOVER_AFTER {
             return Ok(false);
         }
         self.stalled = None;
@@ -216,9 +217,9 @@ impl JournalWriter {
             self.region.prepare_to_write().await?;
         }
         self.is_new = false;
-        self.unconfirmed += 1;
+        self.unconfirmed_attempts += 1;
         let Some(segment) = self.store(walk_rows).await? else {
-            self.unconfirmed = 0;
+            self.unconfirmed_attempts = 0;
             return Ok(Progress::Busy);
         };
         let is_walking = walk_rows > 0 && segment.journal().walk_position().is_some();
@@ -227,7 +228,7 @@ impl JournalWriter {
             return Ok(Progress::Idle);
         }
         self.own_stamp = Some(stamp);
-        self.unconfirmed = 0;
+        self.unconfirmed_attempts = 0;
         // A backlog is deleted over several steps, so that it does not delay new changes.
         let (metadata, end) = (self.region.metadata.clone(), Instant::now() + PERIOD);
         let trim = async {
@@ -262,7 +263,7 @@ impl JournalWriter {
         commit: impl Future<Output = Result<T, JournalError>>,
     ) -> Result<T, JournalError> {
         let mut commit = std::pin::pin!(commit);
-        if let Ok(outcome) = timeout(TAKEOVER, &mut commit).await {
+        if let Ok(outcome) = timeout(TAKEOVER_AFTER, &mut commit).await {
             return outcome;
         }
         if let Err(error) = self.store(0).await {
@@ -320,7 +321,7 @@ impl Worker for JournalWriter {
 
     /// Keeps the pauses short. Even if an operator throttles the worker to 1% of the time, new
     /// changes wait only five seconds.
-    fn longest_rest(&self) -> Duration {
+    fn max_rest(&self) -> Duration {
         Duration::from_millis(50)
     }
 }

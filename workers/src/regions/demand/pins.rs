@@ -43,7 +43,8 @@ impl Demand {
             let window = metadata.pin_window(&job).await?;
             let space = self.queue_absent(metadata, blobs, &job, &window).await?;
             has_more |= window.has_more || space == Fit::Freeing;
-            let is_over_budget = space == Fit::Never || (space == Fit::NotNow && !is_releasing);
+            let is_over_budget =
+                space == Fit::TooLarge || (space == Fit::BudgetFull && !is_releasing);
             metadata
                 .record_pin_window(&job, window, is_over_budget)
                 .await?;
@@ -67,7 +68,7 @@ impl Demand {
             .find(|it| Some(it.policy.as_str()) == job.policy());
         // A pin that can never fit must not empty the cache first.
         let Some(usage) = usage.filter(|it| job.needed_bytes().max(1) <= it.budget_bytes()) else {
-            return Ok(Fit::Never);
+            return Ok(Fit::TooLarge);
         };
         if usage.pending >= MAX_PENDING {
             return Ok(Fit::Fits);
@@ -90,7 +91,7 @@ impl Demand {
         } else if admission.queued > 0 || usage.awaits_backfill || usage.has_released {
             Fit::Fits
         } else {
-            Fit::NotNow
+            Fit::BudgetFull
         })
     }
 }
@@ -103,9 +104,9 @@ enum Fit {
     /// Copies were evicted to free space, and more evictions may be needed.
     Freeing,
     /// The budget is taken by copies that can't be dropped.
-    NotNow,
+    BudgetFull,
     /// The pin is larger than the budget.
-    Never,
+    TooLarge,
 }
 
 /// Continues the pin's listing until `deadline`. Returns the job if the listing has finished.

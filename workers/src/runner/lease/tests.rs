@@ -74,11 +74,11 @@ const TERM: Duration = Duration::from_secs(2);
 impl Set {
     /// Starts a set that renews its leases every `renew_every`.
     fn start(world: &World, name: &'static str, renew_every: Duration) -> Self {
-        let terms = Terms {
+        let timing = LeaseTiming {
             term: TERM,
             renew_every,
         };
-        let leases = Leases::with_terms(world.metadata.clone(), format!("set {name}"), terms);
+        let leases = Leases::with_timing(world.metadata.clone(), format!("set {name}"), timing);
         let workers = Workers::leased(leases);
         let set = Self {
             name,

@@ -11,7 +11,10 @@ fn no_interleaving_removes_all_gateways() {
     let mut explored = 0;
     while let Some(&state) = states.get(explored) {
         explored += 1;
-        assert!(state.iter().any(|it| it.0 != Stage::Left), "{state:?}");
+        assert!(
+            state.iter().any(|it| it.0 != Stage::LeftBalancer),
+            "{state:?}"
+        );
         for (own, rank) in (0..3).flat_map(|own| [(own, 0), (own, 1)]) {
             let is_better = |peer: usize| peer != own && state[peer].0.rank() > Some(rank);
             let mut next = state;
@@ -24,7 +27,8 @@ fn no_interleaving_removes_all_gateways() {
             }
         }
     }
-    let have_two_left = |it: &[(Stage, _); 3]| it[0].0 == Stage::Left && it[1].0 == Stage::Left;
+    let have_two_left =
+        |it: &[(Stage, _); 3]| it[0].0 == Stage::LeftBalancer && it[1].0 == Stage::LeftBalancer;
     assert!(states.iter().any(have_two_left));
 }
 

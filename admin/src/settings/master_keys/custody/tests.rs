@@ -89,7 +89,7 @@ impl Lab {
     /// Runs the pass of a new process, which rotates to `new` if given. Returns its keys, and
     /// whether their shares survive the promised loss.
     fn pass(&self, new: Option<&MasterKey>) -> (Vec<String>, bool) {
-        let conditions = StoreState {
+        let store_state = StoreState {
             shape: StoreShape {
                 drives: self.members.len(),
                 layouts: vec![self.layout.parse().unwrap()],
@@ -104,11 +104,11 @@ impl Lab {
         let mut storage = KeyStorage {
             cluster: CLUSTER,
             file: self.file(),
-            is_file_beside_drive: true,
+            is_file_in_drive_folder: true,
             supplied: BTreeSet::new(),
             keys: Vec::new(),
         };
-        let pass = storage.gather(&conditions).unwrap();
+        let pass = storage.gather(&store_state).unwrap();
         pass.storage.keys.splice(0..0, new.cloned());
         let has_keys = !pass.storage.keys.is_empty();
         let set = has_keys.then(|| pass.share(new.is_none())).flatten();

@@ -18,9 +18,9 @@ use holdfast_types::{Clock, ClusterId};
 use tokio::sync::Mutex;
 
 use super::{MasterKeys, environment_keys};
-use crate::settings::master_keys::custody::{KeyStorage, Pass, StoreState};
+use crate::settings::master_keys::custody::{KeyStorage, ResharePass, StoreState};
 use crate::settings::master_keys::error::{
-    KeyChangeError, MasterKeysError, VARIABLE, error_chain, failed,
+    KeyChangeError, MASTER_KEYS_VARIABLE, MasterKeysError, error_chain, failed,
 };
 use crate::settings::master_keys::holder::ShareDrive;
 use crate::settings::master_keys::plan::{ShapeSource, StoreShape, promised_layouts};
@@ -28,7 +28,7 @@ use crate::settings::master_keys::share::ids;
 
 /// The setting that lists the ids of the keys that encrypt only secrets and no objects, separated
 /// by spaces.
-const RESERVED: &str = "master_keys_for_secrets";
+const RESERVED_KEYS_SETTING: &str = "master_keys_for_secrets";
 
 /// The locations of a single server's master keys.
 pub struct KeyLocations {
@@ -39,7 +39,7 @@ pub struct KeyLocations {
     /// The store's drives, online or not.
     pub drives: Vec<FoundDrive>,
     /// Drives of this store that its metadata does not know.
-    pub strangers: Vec<FoundDrive>,
+    pub unrecorded_drives: Vec<FoundDrive>,
     /// The real paths of the folders of `holdfast server`. Empty for `serve`.
     pub server_folders: Vec<PathBuf>,
 }
@@ -64,13 +64,13 @@ impl MasterKeys {
             layouts: promised_layouts(metadata, None).await?,
             ..StoreShape::default()
         };
-        let mut conditions = conditions(metadata, clock, shape, locations.drives).await?;
-        conditions.strangers = locations
-            .strangers
+        let mut store_state = store_state(metadata, clock, shape, locations.drives).await?;
+        store_state.unrecorded_drives = locations
+            .unrecorded_drives
             .into_iter()
             .map(ShareDrive::from)
             .collect();
-        let known = conditions.known.clone();
+        let known = store_state.known.clone();
         let is_retired = |key: &MasterKey| {
             known
                 .iter()
@@ -81,7 +81,7 @@ impl MasterKeys {
         let folders = locations.server_folders;
         let storage = KeyStorage {
             cluster: locations.cluster,
-            is_file_beside_drive: folders.len() > 1
+            is_file_in_drive_folder: folders.len() > 1
                 && folders.iter().any(|it| locations.file.starts_with(it)),
             file: locations.file.clone(),
             supplied: ids(&supplied).into_iter().collect(),
@@ -96,10 +96,10 @@ impl MasterKeys {
             storage: Some(Arc::new(Mutex::new(storage))),
             coverage: Arc::default(),
             lost_drives: parking_lot::Mutex::default(),
-            changing: Mutex::new(()),
+            change_lock: Mutex::new(()),
             missing: None,
         };
-        let found = this.pass(conditions.clone(), |pass| {
+        let found = this.pass(store_state.clone(), |pass| {
             if let Err(error) = update_shares(pass) {
                 // Only warn, because the server must start on a full disk.
                 tracing::warn!("{}", error_chain(&error));
@@ -109,12 +109,12 @@ impl MasterKeys {
         let (kept, awaits_drives, plan) = found.await?;
         this.keyring.append(supplied.into_iter().chain(kept));
         if this.keys().is_empty() && awaits_drives {
-            tracing::error!("{}", awaiting_drives(&this.file));
+            tracing::error!("{}", missing_drives_message(&this.file));
         } else if this.keys().is_empty() {
             refuse_lost_keys(&this.file, &known)?;
             let is_new_server = known.is_empty() && !folders.is_empty();
             let is_reserved = is_new_server && (folders.len() == 1 || plan.needs_single_drive);
-            this.make_first_key(conditions, is_reserved).await?;
+            this.make_first_key(store_state, is_reserved).await?;
         }
         check_newest(&this.keyring, &known)?;
         warn_of_missing(&this.keyring, &known);
@@ -134,14 +134,14 @@ impl MasterKeys {
         unknown.truncate(self.from_environment.len().max(1));
         unknown.retain(|key| known.iter().all(|it| it.key != *key));
         if !unknown.is_empty() {
-            self.metadata.admit_master_keys(unknown).await?;
+            self.metadata.register_master_keys(unknown).await?;
         }
         Ok(())
     }
 
     async fn make_first_key(
         &self,
-        conditions: StoreState,
+        store_state: StoreState,
         is_reserved: bool,
     ) -> Result<(), MasterKeysError> {
         let key = MasterKey::random(self.clock.now_ms());
@@ -149,7 +149,7 @@ impl MasterKeys {
             self.reserve(key.id()).await?;
         }
         let new = key.clone();
-        let kept = self.pass(conditions, move |pass| {
+        let kept = self.pass(store_state, move |pass| {
             pass.storage.keys.push(new);
             match pass.share(true) {
                 Some(set) => pass.finish(Some(&set)),
@@ -172,11 +172,14 @@ impl MasterKeys {
         let key = MasterKey::random(self.clock.now_ms());
         let (id, new) = (key.id().clone(), key.clone());
         let kept = async {
-            let is_revealed = self.coverage.lock().is_revealed;
-            if is_revealed && !self.keys().is_empty() && self.keyring.wrapping_objects().is_err() {
+            let is_exposed_by_one_disk = self.coverage.lock().is_exposed_by_one_disk;
+            if is_exposed_by_one_disk
+                && !self.keys().is_empty()
+                && self.keyring.wrapping_key_for_objects().is_err()
+            {
                 self.reserve(&id).await?;
             }
-            let pass = self.pass(self.conditions_of(server).await?, move |pass| {
+            let pass = self.pass(self.store_state_of(server).await?, move |pass| {
                 pass.storage.keys.insert(0, new);
                 let Some(set) = pass.share(false) else {
                     pass.storage.keys.remove(0);
@@ -196,7 +199,10 @@ impl MasterKeys {
                     .to_owned(),
             ));
         }
-        let admitted = self.metadata.admit_master_keys(vec![id.to_string()]).await;
+        let admitted = self
+            .metadata
+            .register_master_keys(vec![id.to_string()])
+            .await;
         admitted.map_err(|error| failed(&error))?;
         self.keyring.add(key);
         tracing::info!(%id, "created a new master key");
@@ -209,7 +215,7 @@ impl MasterKeys {
         server: &dyn ShapeSource,
         id: MasterKeyId,
     ) -> Result<(), MasterKeysError> {
-        let pass = self.pass(self.conditions_of(server).await?, move |pass| {
+        let pass = self.pass(self.store_state_of(server).await?, move |pass| {
             pass.storage.keys.retain(|it| *it.id() != id);
             update_shares(pass).map(drop)
         });
@@ -222,10 +228,10 @@ impl MasterKeys {
         if self.is_in_cluster() {
             return Ok(true);
         }
-        let _guard = self.changing.lock().await;
-        let conditions = self.conditions_of(server).await?;
-        let known = Vec::from_iter(conditions.known.iter().map(|it| it.key.clone()));
-        let pass = self.pass(conditions, |pass| {
+        let _guard = self.change_lock.lock().await;
+        let store_state = self.store_state_of(server).await?;
+        let known = Vec::from_iter(store_state.known.iter().map(|it| it.key.clone()));
+        let pass = self.pass(store_state, |pass| {
             Ok((update_shares(pass), pass.storage.keys.clone()))
         });
         let (result, keys) = pass.await?;
@@ -233,7 +239,7 @@ impl MasterKeys {
         unknown.retain(|it| !known.contains(it));
         self.keyring.append(keys);
         if !unknown.is_empty() {
-            self.metadata.admit_master_keys(unknown).await?;
+            self.metadata.register_master_keys(unknown).await?;
         }
         result
     }
@@ -241,13 +247,13 @@ impl MasterKeys {
     /// Gathers the keys and runs `steps`, in a thread that may block.
     async fn pass<T: Send + 'static>(
         &self,
-        conditions: StoreState,
-        steps: impl FnOnce(&mut Pass<'_>) -> Result<T, MasterKeysError> + Send + 'static,
+        store_state: StoreState,
+        steps: impl FnOnce(&mut ResharePass<'_>) -> Result<T, MasterKeysError> + Send + 'static,
     ) -> Result<T, MasterKeysError> {
         let storage = self.storage.clone().expect("a single server has one");
         let (mut storage, coverage) = (storage.lock_owned().await, Arc::clone(&self.coverage));
         let passed = tokio::task::spawn_blocking(move || {
-            let mut pass = storage.gather(&conditions)?;
+            let mut pass = storage.gather(&store_state)?;
             let result = steps(&mut pass);
             let after = pass.coverage();
             *coverage.lock() = after;
@@ -256,13 +262,17 @@ impl MasterKeys {
         passed.await?
     }
 
-    async fn conditions_of(&self, server: &dyn ShapeSource) -> Result<StoreState, MetadataError> {
+    async fn store_state_of(&self, server: &dyn ShapeSource) -> Result<StoreState, MetadataError> {
         let (shape, drives) = server.shape_for_keys().await?;
-        conditions(&self.metadata, &self.clock, shape, drives).await
+        store_state(&self.metadata, &self.clock, shape, drives).await
     }
 
     async fn reserved(&self) -> Result<Vec<String>, MetadataError> {
-        let ids = self.metadata.setting(RESERVED).await?.unwrap_or_default();
+        let ids = self
+            .metadata
+            .setting(RESERVED_KEYS_SETTING)
+            .await?
+            .unwrap_or_default();
         Ok(ids.split_whitespace().map(str::to_owned).collect())
     }
 
@@ -271,13 +281,15 @@ impl MasterKeys {
     async fn reserve(&self, id: &MasterKeyId) -> Result<(), MetadataError> {
         let mut ids = self.reserved().await?;
         ids.push(id.to_string());
-        self.metadata.put_setting(RESERVED, &ids.join(" ")).await?;
+        self.metadata
+            .put_setting(RESERVED_KEYS_SETTING, &ids.join(" "))
+            .await?;
         self.keyring.reserve_for_secrets(ids);
         Ok(())
     }
 }
 
-async fn conditions(
+async fn store_state(
     metadata: &Metadata,
     clock: &Arc<dyn Clock>,
     shape: StoreShape,
@@ -286,7 +298,7 @@ async fn conditions(
     Ok(StoreState {
         shape,
         holders: drives.into_iter().map(ShareDrive::from).collect(),
-        strangers: Vec::new(),
+        unrecorded_drives: Vec::new(),
         known: metadata.master_keys().await?,
         is_upgraded: metadata.is_upgraded().await?,
         now_ms: clock.now_ms(),
@@ -294,17 +306,17 @@ async fn conditions(
 }
 
 /// Writes the shares of the current keys. Returns whether they survive the promised loss.
-fn update_shares(pass: &Pass<'_>) -> Result<bool, MasterKeysError> {
+fn update_shares(pass: &ResharePass<'_>) -> Result<bool, MasterKeysError> {
     let has_keys = !pass.storage.keys.is_empty();
     let set = has_keys.then(|| pass.share(true)).flatten();
     pass.finish(set.as_ref())?;
     Ok(set.is_some() || !has_keys)
 }
 
-pub(super) fn awaiting_drives(file: &Path) -> String {
+pub(super) fn missing_drives_message(file: &Path) -> String {
     format!(
         "too few drives are online to rebuild the master keys: bring the others back, or restore an exported key file as {}. \
-         If both are lost, so are the encrypted objects; to continue without them, set a new key in {VARIABLE}",
+         If both are lost, so are the encrypted objects; to continue without them, set a new key in {MASTER_KEYS_VARIABLE}",
         file.display()
     )
 }

@@ -8,15 +8,15 @@ use crate::storage::placement::tests::drives_of;
 
 /// Builds a survey with one drive for each letter of `nodes`. The letter is the name of the drive's
 /// node.
-fn survey(nodes: &str) -> (Survey, Vec<DriveId>) {
+fn survey(nodes: &str) -> (DriveSurvey, Vec<DriveId>) {
     let mut drives = drives_of(&vec!["default"; nodes.len()]);
     for (drive, node) in drives.iter_mut().zip(nodes.chars()) {
         drive.node = node.to_string();
     }
     let ids = drives.iter().map(|it| it.id).collect();
-    let survey = Survey {
+    let survey = DriveSurvey {
         drives: drives.into_iter().map(|it| (it.id, it)).collect(),
-        ..Survey::default()
+        ..DriveSurvey::default()
     };
     (survey, ids)
 }
@@ -37,7 +37,7 @@ fn set(layout: &str, drives: &[Option<DriveId>]) -> PlacementSet {
     PlacementSet::of_one(BlobWithDebts { blob, owed })
 }
 
-impl Survey {
+impl DriveSurvey {
     fn switch_off(&mut self, id: DriveId) {
         self.drives.get_mut(&id).unwrap().state = DriveState::NotResponding;
         self.offline.insert(id);
@@ -97,16 +97,16 @@ fn the_fragments_of_a_dead_node_that_is_drained_count_for_their_new_nodes() {
 fn a_blob_needs_a_node_unless_the_others_are_sure_or_it_is_unreadable_already() {
     let (healthy, ids) = survey("abc");
     let (blob, stopping) = (set("2+1", &[0, 1, 2].map(|at| Some(ids[at]))), ["a"].into());
-    assert!(!healthy.needs(&blob, &stopping) && healthy.needs(&blob, &["a", "b"].into()));
-    let needs_after = |change: &dyn Fn(&mut Survey)| {
+    assert!(!healthy.depends_on(&blob, &stopping) && healthy.depends_on(&blob, &["a", "b"].into()));
+    let needs_after = |change: &dyn Fn(&mut DriveSurvey)| {
         let mut survey = healthy.clone();
         change(&mut survey);
-        survey.needs(&blob, &stopping)
+        survey.depends_on(&blob, &stopping)
     };
     assert!(needs_after(&|it| it.switch_off(ids[1])));
-    assert!(needs_after(&|it| it.behind.extend([ids[1]])));
+    assert!(needs_after(&|it| it.rolled_back.extend([ids[1]])));
     assert!(needs_after(&|it| it
-        .unreached
+        .unreached_by_gateway
         .extend([("b".into(), "g".into())])));
     assert!(!needs_after(&|it| ids[1..]
         .iter()
@@ -117,7 +117,9 @@ fn a_blob_needs_a_node_unless_the_others_are_sure_or_it_is_unreadable_already() 
 fn writes_must_continue_only_if_the_layout_allows_that() {
     let (mut survey, ids) = survey("abc");
     assert!(!survey.stops_writes("copies:3", "a") && !survey.stops_writes("2+1", "a"));
-    survey.unreached.insert("b".to_owned(), "g".to_owned());
+    survey
+        .unreached_by_gateway
+        .insert("b".to_owned(), "g".to_owned());
     assert!(survey.stops_writes("copies:3", "a") && !survey.stops_writes("2+1", "a"));
     survey.switch_off(ids[1]);
     assert!(survey.stops_writes("copies:3", "a"));

@@ -24,7 +24,7 @@ const LARGE_WINDOWS: usize = 16;
 const LISTS_BYTES: usize = 32 << 20;
 /// An upper bound on the size of one request's key list. If [`LISTS_BYTES`] is scaled down on a
 /// machine with little memory, it stays at least this large, so that any single list fits.
-const MAX_LIST_BYTES: usize = 6 << 20;
+const MIN_LISTS_BUDGET_BYTES: usize = 6 << 20;
 /// A key list of at most this size needs no reservation, so it is never refused for lack of memory.
 const SHORT_LIST_BYTES: usize = 128 << 10;
 
@@ -57,7 +57,9 @@ impl Default for BatchMemory {
     fn default() -> Self {
         Self {
             windows: Arc::new(Semaphore::new(scaled(LARGE_WINDOWS))),
-            lists: Arc::new(Semaphore::new(scaled(LISTS_BYTES).max(MAX_LIST_BYTES))),
+            lists: Arc::new(Semaphore::new(
+                scaled(LISTS_BYTES).max(MIN_LISTS_BUDGET_BYTES),
+            )),
         }
     }
 }

@@ -12,7 +12,7 @@ use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::buckets;
-use crate::buckets::lifecycle::{LifecycleOutcome, Standing, Subject, Verdict};
+use crate::buckets::lifecycle::{Decision, LifecycleOutcome, LifecycleState, Subject};
 use crate::engine::apply::{Apply, SetKey, SetKind};
 use crate::error::{MetadataError, Result};
 use crate::links::status::is_unsent;
@@ -21,7 +21,7 @@ use crate::objects::foreign::Provenance;
 use crate::objects::locks;
 use crate::objects::lookup::versions;
 use crate::objects::versions::dating::{date, rules_of};
-use crate::objects::versions::write::{self, Existing, NewVersion, Writing};
+use crate::objects::versions::write::{self, ExistingVersion, NewVersion, WriteTarget};
 use crate::objects::versions::{Edit, KeyChange, Kind};
 use crate::regions::copying::table::Policies;
 use crate::snapshots::forks::is_inherited;
@@ -37,11 +37,11 @@ pub(crate) struct ApplyToVersion {
 
 /// The current state of a version.
 struct DueVersion {
-    existing: Existing,
+    existing: ExistingVersion,
     since_ms: Option<u64>,
     attributes: Attributes,
     /// The reason why the version's row cannot be trusted, if there is one.
-    altered: Option<MetadataError>,
+    corruption: Option<MetadataError>,
 }
 
 #[boxed]
@@ -56,7 +56,7 @@ impl Apply for ApplyToVersion {
         let Some(bucket) = buckets::commands::lock_by_id(tx, self.bucket).await? else {
             return Ok(LifecycleOutcome::Nothing);
         };
-        let writing = Writing {
+        let target = WriteTarget {
             bucket: &bucket,
             key: &self.key,
             head: write::lock_key(tx, bucket.id, &self.key).await?,
@@ -73,9 +73,9 @@ impl Apply for ApplyToVersion {
             date(tx, &self.uid, None).await?;
             return Ok(LifecycleOutcome::Nothing);
         };
-        if let Some(altered) = &found.altered {
+        if let Some(corruption) = &found.corruption {
             // The version's age may be as wrong as the rest of its row.
-            tracing::error!("lifecycle skipped a version: {altered}");
+            tracing::error!("lifecycle skipped a version: {corruption}");
             self.try_again_tomorrow(tx).await?;
             return Ok(LifecycleOutcome::Nothing);
         }
@@ -83,9 +83,9 @@ impl Apply for ApplyToVersion {
             key: &self.key,
             size: found.existing.size,
             tags: Some(&found.attributes.tags),
-            standing: self.standing(tx, &found).await?,
+            state: self.state(tx, &found).await?,
         };
-        let max = rules.kept_newer(&self.key).last().copied();
+        let max = rules.keep_newer_counts(&self.key).last().copied();
         let newer = self.newer_noncurrent(tx, &found, max).await?;
         let (day, now_ms, existing) = (tx.rules().day(), tx.trusted_ms(), &found.existing);
         let class = found.attributes.storage_class.as_deref();
@@ -94,20 +94,20 @@ impl Apply for ApplyToVersion {
             .filter(|_| !existing.is_marker);
         let stays_below_marker = existing.is_current && bucket.versioning == Versioning::Enabled;
         let outcome = match rules.decide(&subject, newer, day, now_ms) {
-            Verdict::NotBefore(due_ms) => {
+            Decision::NotBefore(due_ms) => {
                 date(tx, &self.uid, Some(due_ms)).await?;
                 LifecycleOutcome::Nothing
             }
-            Verdict::Never => {
+            Decision::Never => {
                 date(tx, &self.uid, None).await?;
                 LifecycleOutcome::Nothing
             }
             // As at AWS, a transition comes before a delete marker. The version stays due, so the
             // marker follows later.
-            Verdict::Now(_) if stays_below_marker && next_class.is_some() => {
+            Decision::Now(_) if stays_below_marker && next_class.is_some() => {
                 LifecycleOutcome::Nothing
             }
-            Verdict::Now(_) => match self.act(tx, writing, existing).await {
+            Decision::Now(_) => match self.expire_version(tx, target, existing).await {
                 Err(MetadataError::Locked) => self.try_again_tomorrow(tx).await?,
                 done => return done,
             },
@@ -119,7 +119,7 @@ impl Apply for ApplyToVersion {
         let version = version.ok_or(MetadataError::NoSuchVersion)?;
         let policies = Policies::fetch(tx).await?;
         let edit = Edit::Class(class, &policies);
-        KeyChange::apply(tx, writing, Kind::Update(&version, edit)).await?;
+        KeyChange::apply(tx, target, Kind::Update(&version, edit)).await?;
         Ok(LifecycleOutcome::Transitioned)
     }
 }
@@ -141,29 +141,31 @@ impl ApplyToVersion {
         let Some(existing) = existing.filter(|existing| existing.uid == self.uid) else {
             return Ok(None);
         };
-        let (attributes, altered) = match versions::of_uid(tx, &self.uid).await {
+        let (attributes, corruption) = match versions::of_uid(tx, &self.uid).await {
             Ok(Some(version)) => (version.attributes, None),
             Ok(None) => return Ok(None),
-            Err(altered @ MetadataError::Corrupt(_)) => (Attributes::default(), Some(altered)),
+            Err(corruption @ MetadataError::Corrupt(_)) => {
+                (Attributes::default(), Some(corruption))
+            }
             Err(error) => return Err(error),
         };
         Ok(Some(DueVersion {
             existing,
             since_ms: row.optional_number(1)?,
             attributes,
-            altered,
+            corruption,
         }))
     }
 
     /// Classifies the version for the rules: current, noncurrent, or a delete marker with or
     /// without older versions.
-    async fn standing(&self, tx: &mut Tx<'_>, found: &DueVersion) -> Result<Standing> {
+    async fn state(&self, tx: &mut Tx<'_>, found: &DueVersion) -> Result<LifecycleState> {
         if let Some(since_ms) = found.since_ms {
-            return Ok(Standing::Noncurrent { since_ms });
+            return Ok(LifecycleState::Noncurrent { since_ms });
         }
         let written_ms = found.existing.last_modified_ms;
         if !found.existing.is_marker {
-            return Ok(Standing::Current { written_ms });
+            return Ok(LifecycleState::Current { written_ms });
         }
         let newest = tx
             .fetch(
@@ -173,8 +175,8 @@ impl ApplyToVersion {
             )
             .await?;
         Ok(match newest.len() {
-            1 => Standing::LoneMarker { written_ms },
-            _ => Standing::MarkerAbove,
+            1 => LifecycleState::LoneMarker { written_ms },
+            _ => LifecycleState::MarkerOverVersions,
         })
     }
 
@@ -201,26 +203,26 @@ impl ApplyToVersion {
     }
 
     /// Expires a current object, or permanently removes a noncurrent version or a delete marker.
-    async fn act(
+    async fn expire_version(
         &self,
         tx: &mut Tx<'_>,
-        writing: Writing<'_>,
-        existing: &Existing,
+        target: WriteTarget<'_>,
+        existing: &ExistingVersion,
     ) -> Result<LifecycleOutcome> {
         let expires = existing.is_current && !existing.is_marker;
-        if expires && writing.bucket.versioning != Versioning::Unversioned {
-            put_marker(tx, writing, existing).await?;
+        if expires && target.bucket.versioning != Versioning::Unversioned {
+            put_marker(tx, target, existing).await?;
             return Ok(LifecycleOutcome::MarkerPut);
         }
         // As at AWS, a version stays until it is replicated.
-        if writing.bucket.mode.has_routes && is_unsent(tx, &self.uid).await? {
+        if target.bucket.mode.has_routes && is_unsent(tx, &self.uid).await? {
             return Err(MetadataError::Locked);
         }
         let logged = Logged {
             event: ChangeEvent::ExpireDelete,
             origin: None,
         };
-        KeyChange::apply(tx, writing, Kind::Remove(existing, Bypass::No, logged)).await?;
+        KeyChange::apply(tx, target, Kind::Remove(existing, Bypass::No, logged)).await?;
         Ok(match (existing.is_current, existing.is_marker) {
             (true, false) => LifecycleOutcome::Expired,
             (true, true) => LifecycleOutcome::MarkerRemoved,
@@ -237,11 +239,15 @@ impl ApplyToVersion {
     }
 }
 
-async fn put_marker(tx: &mut Tx<'_>, writing: Writing<'_>, current: &Existing) -> Result<()> {
+async fn put_marker(
+    tx: &mut Tx<'_>,
+    target: WriteTarget<'_>,
+    current: &ExistingVersion,
+) -> Result<()> {
     // Mark this as a lifecycle marker, which is not replicated, only if the bucket sends or
     // receives replicas. Other buckets may still be served by older releases, which don't know that
     // mark.
-    let is_linked = writing.bucket.mode.has_routes || is_inherited(&current.uid);
+    let is_linked = target.bucket.mode.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
         provenance: is_linked.then_some(Provenance::Lifecycle),
         ..Attributes::default()
@@ -250,8 +256,8 @@ async fn put_marker(tx: &mut Tx<'_>, writing: Writing<'_>, current: &Existing) -
         event: ChangeEvent::ExpireMarker,
         origin: None,
     };
-    let marker = NewVersion::marker(writing.bucket, &attributes, logged);
-    write::replace(tx, writing, Some(current), &marker, Writes::new()).await?;
+    let marker = NewVersion::marker(target.bucket, &attributes, logged);
+    write::replace(tx, target, Some(current), &marker, Writes::new()).await?;
     Ok(())
 }
 
@@ -273,7 +279,7 @@ impl Apply for ApplyToUpload {
              WHERE upload_id = $1 AND bucket_id = $2 FOR UPDATE",
             values![&self.id, self.bucket.0],
         );
-        let row = locks::fetch_under(tx, locks::exclusive_upload(&self.id), upload).await?;
+        let row = locks::lock_and_fetch(tx, locks::exclusive_upload(&self.id), upload).await?;
         let Some(row) = row else {
             return Ok(LifecycleOutcome::Nothing);
         };
@@ -289,7 +295,7 @@ impl Apply for ApplyToUpload {
         let (day, begun_ms) = (tx.rules().day(), row.number(1)?);
         let due_ms = rules
             .as_ref()
-            .and_then(|rules| rules.abort_of(&self.key, begun_ms, day))
+            .and_then(|rules| rules.upload_abort_time(&self.key, begun_ms, day))
             .map(|due| due.0);
         if due_ms.is_some_and(|due_ms| due_ms <= tx.trusted_ms()) {
             release::abort(tx, &self.id).await?;

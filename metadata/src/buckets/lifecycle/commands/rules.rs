@@ -83,7 +83,7 @@ impl SetLifecycle {
     async fn put_rules(&self, tx: &mut Tx<'_>, bucket: i64, rules: &LifecycleRules) -> Result<()> {
         let day_ms = tx.rules().day().as_ms();
         let json = crate::engine::apply::json(rules)?;
-        let walk = if rules.look_at_versions() {
+        let walk = if rules.apply_to_versions() {
             "versions"
         } else {
             "uploads"

@@ -10,7 +10,9 @@
 use holdfast_macros::boxed;
 
 use crate::buckets;
-use crate::buckets::lifecycle::{LifecycleDay, LifecycleRules, LifecycleWalk, Standing, Subject};
+use crate::buckets::lifecycle::{
+    LifecycleDay, LifecycleRules, LifecycleState, LifecycleWalk, Subject,
+};
 use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
@@ -188,7 +190,8 @@ impl WalkLifecycle {
         }
         let day = tx.rules().day();
         for row in &rows {
-            if let Some((due_ms, _)) = rules.abort_of(&row.bytes(1)?, row.number(2)?, day) {
+            if let Some((due_ms, _)) = rules.upload_abort_time(&row.bytes(1)?, row.number(2)?, day)
+            {
                 tx.execute(
                     "UPDATE uploads SET lifecycle_due_ms = $2 WHERE upload_id = $1 \
                      AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $2)",
@@ -243,11 +246,11 @@ fn next_due_ms(
     day: LifecycleDay,
 ) -> Result<Option<u64>> {
     let written_ms = row.number(6)?;
-    let standing = match (row.truth(3)?, row.truth(4)?) {
-        (true, false) => Standing::Current { written_ms },
-        (true, true) if is_only_version => Standing::LoneMarker { written_ms },
-        (true, true) => Standing::MarkerAbove,
-        (false, _) => Standing::Noncurrent {
+    let state = match (row.truth(3)?, row.truth(4)?) {
+        (true, false) => LifecycleState::Current { written_ms },
+        (true, true) if is_only_version => LifecycleState::LoneMarker { written_ms },
+        (true, true) => LifecycleState::MarkerOverVersions,
+        (false, _) => LifecycleState::Noncurrent {
             since_ms: row.number(7)?,
         },
     };
@@ -255,7 +258,7 @@ fn next_due_ms(
         key,
         size: row.number(5)?,
         tags: None,
-        standing,
+        state,
     };
-    Ok(rules.look_at_ms(&subject, day))
+    Ok(rules.next_check_ms(&subject, day))
 }

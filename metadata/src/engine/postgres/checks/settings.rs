@@ -60,7 +60,7 @@ impl ServerSettings {
 
     /// Returns the reason why commits could be lost, if there is one. With `needs_standby`, the
     /// leader can be replaced at any time, so a standby must have every commit.
-    pub(crate) fn trouble(&self, needs_standby: bool) -> Option<String> {
+    pub(crate) fn durability_problem(&self, needs_standby: bool) -> Option<String> {
         let (version, fsync, full_page_writes, synchronous_commit, encoding, standbys, ..) =
             &self.0;
         if version.parse::<i64>().unwrap_or(0) < OLDEST_SERVER {

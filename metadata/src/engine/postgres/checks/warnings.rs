@@ -13,10 +13,10 @@ const LIMIT_LOCK: i32 = 0x6866_636e;
 
 /// Number of connections that a process has outside its pool: one that watches the leader, and one
 /// that tests whether standbys confirm commits.
-const OUTSIDE_POOL: u32 = 2;
+const CONNECTIONS_OUTSIDE_POOL: u32 = 2;
 
 /// Connections left free for status probes and for a starting process.
-const SPARE: i64 = 2;
+const SPARE_CONNECTIONS: i64 = 2;
 
 /// The smallest pool, in which a snapshot, a command and a query can run together.
 const MIN_SHARE: u32 = 3;
@@ -37,7 +37,7 @@ pub(crate) use backup_programs;
 ///
 /// There is one row for each connection limit: the server's, and those of the role and the database
 /// if they have one.
-const FACTS: &str = concat!(
+const READ_REPLICATION_AND_LIMITS: &str = concat!(
     "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) \
      WHERE datid IS NULL AND pg_stat_replication.application_name NOT IN ",
     backup_programs!(),
@@ -63,8 +63,8 @@ const FACTS: &str = concat!(
      GROUP BY name, allowed ORDER BY name"
 );
 
-/// The columns of [`FACTS`].
-type Facts = (i64, bool, bool, bool, String, i64, i64, i64, i64);
+/// The columns of [`READ_REPLICATION_AND_LIMITS`].
+type ReplicationAndLimitsRow = (i64, bool, bool, bool, String, i64, i64, i64, i64);
 
 /// The result of [`check`].
 pub(crate) struct SettingsReport {
@@ -76,7 +76,7 @@ pub(crate) struct SettingsReport {
     /// failover could then lose commits without the operator having accepted that.
     pub(crate) is_asynchronous: bool,
     /// Whether that risk is ruled out, because standbys are synchronous or `failover` is set.
-    pub(crate) is_failover_settled: bool,
+    pub(crate) is_failover_configured: bool,
     /// How many connections this process's pool may have.
     pub(crate) pool_share: u32,
 }
@@ -86,7 +86,8 @@ pub(crate) async fn announce_limit(
     connection: &mut PgConnection,
     pool_size: u32,
 ) -> Result<(), sqlx::Error> {
-    let limit = i32::try_from(pool_size.saturating_add(OUTSIDE_POOL)).unwrap_or(i32::MAX);
+    let limit =
+        i32::try_from(pool_size.saturating_add(CONNECTIONS_OUTSIDE_POOL)).unwrap_or(i32::MAX);
     let lock = sqlx::query("SELECT pg_try_advisory_lock_shared($1, $2)");
     let locked = lock.bind(LIMIT_LOCK).bind(limit).execute(connection);
     locked.await.map(drop)
@@ -99,13 +100,13 @@ pub(crate) async fn check(
     failover: Option<Failover>,
     pool_size: u32,
 ) -> Result<SettingsReport, sqlx::Error> {
-    let facts = sqlx::query_as(FACTS).bind(i64::from(LIMIT_LOCK));
-    let rows: Vec<Facts> = facts.fetch_all(connection).await?;
+    let facts = sqlx::query_as(READ_REPLICATION_AND_LIMITS).bind(i64::from(LIMIT_LOCK));
+    let rows: Vec<ReplicationAndLimitsRow> = facts.fetch_all(connection).await?;
     let &(standbys, are_synchronous, is_commit_waiting, commits_wait, ..) =
         rows.first().ok_or(sqlx::Error::RowNotFound)?;
     let mut warnings = Vec::new();
-    let is_failover_settled = are_synchronous || failover.is_some();
-    let is_asynchronous = standbys > 0 && !is_failover_settled;
+    let is_failover_configured = are_synchronous || failover.is_some();
+    let is_asynchronous = standbys > 0 && !is_failover_configured;
     if is_asynchronous {
         warnings.push(Failover::ASYNCHRONOUS.to_owned());
     } else if standbys > 0 && failover.is_none() {
@@ -134,7 +135,7 @@ pub(crate) async fn check(
     Ok(SettingsReport {
         warnings,
         is_asynchronous,
-        is_failover_settled,
+        is_failover_configured,
         pool_share: share,
         lacks_standby: is_commit_waiting
             || (commits_wait && standbys == 0 && failover == Some(Failover::Standbys)),
@@ -147,7 +148,9 @@ fn pool_share(pool_size: u32, wanted: i64, available: i64) -> u32 {
     if wanted <= available {
         return pool_size;
     }
-    let beside = i64::from(OUTSIDE_POOL);
-    let share = (i64::from(pool_size) + beside) * (available - SPARE) / wanted.max(1) - beside;
+    let outside_pool = i64::from(CONNECTIONS_OUTSIDE_POOL);
+    let share = (i64::from(pool_size) + outside_pool) * (available - SPARE_CONNECTIONS)
+        / wanted.max(1)
+        - outside_pool;
     u32::try_from(share).unwrap_or(0).max(MIN_SHARE)
 }

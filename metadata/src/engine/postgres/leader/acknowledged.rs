@@ -26,7 +26,7 @@ use crate::sql::Connection;
 
 /// Number of attempts remembered. Concurrent writes are not acknowledged in commit order, so
 /// checking only the last is not enough.
-const REMEMBERED: usize = 1024;
+const MAX_REMEMBERED_OPS: usize = 1024;
 
 /// Older attempts are not checked. This is far less than [`crate::command::OUTCOME_KEPT`], after
 /// which their rows are deleted anyway.
@@ -34,7 +34,7 @@ const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 
 /// Counts the attempts in `$1` that the database does not have as committed: their rows are
 /// missing, or mark them as aborted. A database without drives is new, and is not checked.
-const MISSING: &str = "SELECT COUNT(*) FROM unnest($1) AS op WHERE EXISTS (SELECT 1 FROM drives) \
+const COUNT_MISSING_OPS: &str = "SELECT COUNT(*) FROM unnest($1) AS op WHERE EXISTS (SELECT 1 FROM drives) \
      AND NOT EXISTS (SELECT 1 FROM blobs WHERE blob_id = op AND state IN ('live', 'dead')) \
      AND NOT EXISTS (SELECT 1 FROM outcomes WHERE op_id = op AND state = 'done')";
 
@@ -45,7 +45,7 @@ pub(crate) struct Acknowledged(Mutex<VecDeque<(OpId, Instant)>>);
 impl Acknowledged {
     pub(crate) fn add(&self, op: OpId) {
         let mut ops = self.0.lock();
-        if ops.len() == REMEMBERED {
+        if ops.len() == MAX_REMEMBERED_OPS {
             ops.pop_front();
         }
         ops.push_back((op, Instant::now()));
@@ -71,7 +71,7 @@ impl Acknowledged {
         if ops.is_empty() {
             return Ok(());
         }
-        let missing = sqlx::query_scalar(MISSING).bind(ops);
+        let missing = sqlx::query_scalar(COUNT_MISSING_OPS).bind(ops);
         let missing: i64 = missing.fetch_one(&mut *connection).await?;
         if missing == 0 {
             return Ok(());

@@ -45,12 +45,12 @@ pub(crate) async fn refuse_new_store(
 }
 
 /// Keeps the row up to date on one leader.
-pub(crate) struct Recorder {
+pub(crate) struct TimelineRecorder {
     value: String,
     may_exist: bool,
 }
 
-impl Recorder {
+impl TimelineRecorder {
     pub(crate) fn new(identity: LeaderIdentity) -> Self {
         Self {
             value: value_of(identity),
@@ -71,7 +71,7 @@ impl Recorder {
                 ..
             } => INSERT,
             SettingsReport {
-                is_failover_settled: true,
+                is_failover_configured: true,
                 ..
             } if self.may_exist => DELETE,
             _ => return Ok(()),

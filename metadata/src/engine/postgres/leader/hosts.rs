@@ -28,7 +28,7 @@ use crate::error::OpenError;
 
 /// Size of each connection's prepared statement cache. It exceeds the number of statements in this
 /// crate.
-const STATEMENTS: usize = 256;
+const STATEMENT_CACHE_SIZE: usize = 256;
 
 /// How long a server may take to respond before it counts as offline.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for the other hosts after one has responded as leader. The wait is needed
 /// because a former leader may still claim to lead. It is short because a dead machine never
 /// responds.
-const GRACE: Duration = Duration::from_secs(1);
+const OTHER_HOSTS_WAIT: Duration = Duration::from_secs(1);
 
 /// The hosts of a PostgreSQL URL.
 pub(crate) struct Hosts {
@@ -126,7 +126,7 @@ impl Hosts {
 
     /// Applies the operator's `failover` setting, if there is one.
     pub(crate) fn with_failover(mut self, failover: Option<Failover>) -> Result<Self, OpenError> {
-        if failover == Some(Failover::None) && self.are_several() {
+        if failover == Some(Failover::None) && self.has_several_hosts() {
             return Err(OpenError::Unsafe(
                 "[metadata] failover is \"none\", but the URL names several hosts: name one host, or \
                  remove the setting"
@@ -216,23 +216,25 @@ impl Hosts {
     }
 
     /// Returns the reason why the settings of `leader` could lose commits, if there is one.
-    pub(crate) fn trouble(
+    pub(crate) fn durability_problem(
         &self,
         settings: &ServerSettings,
         leader: &PgConnectOptions,
     ) -> Option<String> {
         match self.standby_rule(leader) {
-            Some(rule) if rule.is_waived(settings.single_site()) => settings.trouble(false),
+            Some(rule) if rule.is_waived(settings.single_site()) => {
+                settings.durability_problem(false)
+            }
             // An operator has let this server commit alone after losing the other region. That
             // region has since left the configuration, and no new standby has joined yet.
-            None if settings.has_taken_over() => settings.trouble(false),
+            None if settings.has_taken_over() => settings.durability_problem(false),
             rule => settings
-                .trouble(self.needs_standby())
+                .durability_problem(self.needs_standby())
                 .or_else(|| rule?.violation(settings.standbys())),
         }
     }
 
-    const fn are_several(&self) -> bool {
+    const fn has_several_hosts(&self) -> bool {
         self.options_by_host.len() > 1
     }
 
@@ -280,7 +282,7 @@ impl Hosts {
             NoLeader::Failed(sqlx::Error::Io(error)) => {
                 // A proxy without a leader accepts connections and closes them.
                 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, UnexpectedEof};
-                self.are_several()
+                self.has_several_hosts()
                     || matches!(
                         error.kind(),
                         ConnectionRefused | ConnectionReset | UnexpectedEof
@@ -304,7 +306,7 @@ impl Hosts {
             NoLeader::Certificate(_) | NoLeader::Pooler | NoLeader::NoTimeline(_) => true,
             _ => false,
         };
-        is_refusal && !self.are_several()
+        is_refusal && !self.has_several_hosts()
     }
 
     /// Connects to the leader. If two servers claim to lead, chooses the one that was promoted
@@ -332,7 +334,7 @@ impl Hosts {
             let is_repeated = !silent.remove(&host);
             match response {
                 Ok(found) => {
-                    until = until.min(Instant::now() + GRACE);
+                    until = until.min(Instant::now() + OTHER_HOSTS_WAIT);
                     leaders.push(found);
                 }
                 Err(error @ NoLeader::NoTimeline(_)) => failed = error,
@@ -350,7 +352,7 @@ impl Hosts {
         leaders.sort_by_key(|found| found.identity.timeline);
         let leader = leaders.pop().ok_or(failed)?;
         // With a single host name, a major upgrade may change the system identifier.
-        if self.are_several() {
+        if self.has_several_hosts() {
             let system = leader.identity.system;
             if leaders.iter().any(|found| found.identity.system != system) {
                 return Err(NoLeader::DifferentSystems);
@@ -411,7 +413,7 @@ impl Hosts {
         let mut other_leaders: Vec<BoxFuture<'static, ()>> = others
             .map(|(_, options)| Box::pin(await_promotion(options.clone(), our_timeline)) as _)
             .collect();
-        if self.needs_standby() && !self.are_several() {
+        if self.needs_standby() && !self.has_several_hosts() {
             let moved = await_later_timeline(leader.options.clone(), our_timeline);
             other_leaders.push(Box::pin(moved));
         }
@@ -461,7 +463,7 @@ async fn await_later_timeline(options: PgConnectOptions, our_timeline: i64) {
 /// Applies the session settings of all connections that run commands and queries.
 fn with_settings(options: PgConnectOptions, deadline_ms: &str) -> PgConnectOptions {
     options
-        .statement_cache_capacity(STATEMENTS)
+        .statement_cache_capacity(STATEMENT_CACHE_SIZE)
         // The server times out when we do, which frees the locks of a gateway that has died.
         .options([
             ("statement_timeout", deadline_ms),

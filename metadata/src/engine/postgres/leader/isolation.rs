@@ -30,7 +30,7 @@ const FIRST_CHECK_AFTER: Duration = Duration::from_secs(2);
 pub(crate) async fn watch(hosts: Arc<Hosts>, leader_state: Arc<LeaderState>) {
     loop {
         sleep(CHECK_EVERY).await;
-        let is_cut_off = leader_state.misses_leader() && is_majority_silent(hosts.voters()).await;
+        let is_cut_off = leader_state.lacks_leader() && is_majority_silent(hosts.voters()).await;
         leader_state.set_cut_off(is_cut_off);
     }
 }

@@ -4,7 +4,7 @@
 //! not see the new leader. So if the servers are in several regions, each process commits a
 //! *barrier* (an empty transaction) every second. A standby in another region confirms it, which
 //! proves that the standby still followed this leader when the barrier was sent. The leader is used
-//! for [`TERM`] from then on, which is the *read lease*. A failover manager must wait longer than
+//! for [`LEASE_DURATION`] from then on, which is the *read lease*. A failover manager must wait longer than
 //! that before it promotes a standby. Patroni waits its `ttl` minus its `loop_wait`, which is 15 s
 //! in `docker/regions`.
 //!
@@ -19,16 +19,16 @@ use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{LeaderState, SHARE, barrier, pin};
+use super::{LeaderState, SHARE_MARKER, barrier, pin};
 use crate::config::postgres_url;
 use crate::engine::postgres::checks::settings::ServerSettings;
 use crate::engine::postgres::checks::standby_rule::StandbyRule;
 
-const TERM: Duration = Duration::from_secs(12);
+const LEASE_DURATION: Duration = Duration::from_secs(12);
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 /// A lease with less time left has missed two renewals.
-pub(super) const OVERDUE: Duration = TERM.saturating_sub(Duration::from_secs(3));
+pub(super) const OVERDUE: Duration = LEASE_DURATION.saturating_sub(Duration::from_secs(3));
 
 /// Takes one of this process's two advisory locks for lease connections. A backend that waits for a
 /// standby outlives its connection and keeps its lock. So however often the process reconnects, it
@@ -49,7 +49,9 @@ pub(crate) async fn keep(
         return;
     };
     loop {
-        if let Ok(Ok(Some(mut connection))) = timeout(TERM, connect(&options, marker, slot)).await {
+        if let Ok(Ok(Some(mut connection))) =
+            timeout(LEASE_DURATION, connect(&options, marker, slot)).await
+        {
             renew(&mut connection, &rule, |until| {
                 leader_state.extend_lease(marker, until)
             })
@@ -70,7 +72,7 @@ async fn connect(
     slot: i64,
 ) -> Result<Option<PgConnection>, sqlx::Error> {
     let mut connection = postgres_url::connect(options).await?;
-    for (sql, number) in [(SHARE, marker), (TAKE_SLOT, slot)] {
+    for (sql, number) in [(SHARE_MARKER, marker), (TAKE_SLOT, slot)] {
         let is_taken: bool = sqlx::query_scalar(sql)
             .bind(number)
             .fetch_one(&mut connection)
@@ -104,7 +106,7 @@ async fn renew(
 /// Returns whether the settings satisfy `rule`. This is a separate statement, because a backend
 /// applies a reload only between the client's messages.
 async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> Option<bool> {
-    let settings = timeout(TERM, ServerSettings::at(connection))
+    let settings = timeout(LEASE_DURATION, ServerSettings::at(connection))
         .await
         .ok()?
         .ok()?;
@@ -115,6 +117,6 @@ async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> O
 /// such a commit has not waited for a standby.
 async fn commit_barrier(connection: &mut PgConnection) -> Option<Instant> {
     let sent = Instant::now();
-    let committed = timeout(TERM, barrier::commit(connection)).await;
-    matches!(committed, Ok(Ok(None))).then(|| sent + TERM)
+    let committed = timeout(LEASE_DURATION, barrier::commit(connection)).await;
+    matches!(committed, Ok(Ok(None))).then(|| sent + LEASE_DURATION)
 }

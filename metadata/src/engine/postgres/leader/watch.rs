@@ -26,11 +26,11 @@ use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::acknowledged::Acknowledged;
-use super::asynchronous::{self, Recorder};
+use super::asynchronous::{self, TimelineRecorder};
 use super::hosts::{FoundLeader, Hosts, LeaderIdentity, RESPONSE_TIMEOUT};
 use super::no_leader::NoLeader;
 use super::progress::RECORD_TIMELINE;
-use super::{LeaderState, OFFLINE, SHARE, barrier, pin, read_lease};
+use super::{LeaderState, OFFLINE, SHARE_MARKER, barrier, pin, read_lease};
 use crate::config::postgres_url;
 use crate::engine::EngineContext;
 use crate::engine::postgres::checks::settings::ServerSettings;
@@ -48,8 +48,8 @@ const WARN_EVERY: Duration = Duration::from_secs(5);
 /// The interval between checks of the pool, which measures time by counting them.
 const CHECK_POOL_EVERY: Duration = Duration::from_secs(1);
 
-const TAKEN: &str = "other processes now hold the metadata database";
-const EMPTY: &str = "the database in PostgreSQL was replaced by an empty one, or Holdfast's role can't see its tables";
+const LOCK_LOST: &str = "other processes now hold the metadata database";
+const EMPTY_DATABASE: &str = "the database in PostgreSQL was replaced by an empty one, or Holdfast's role can't see its tables";
 
 /// PostgreSQL's code for `undefined_table`.
 const NO_TABLE: &str = "42P01";
@@ -73,7 +73,7 @@ pub(crate) struct Watch {
 }
 
 /// Why the watch of a server ended.
-enum End {
+enum WatchEnd {
     /// The leader must be searched for again.
     LeaderLost,
     /// The watch is no longer needed.
@@ -86,7 +86,7 @@ impl Watch {
         let (mut found, lease_slot) = (Some(first), random_lock());
         loop {
             if let Some(leader) = found.take() {
-                if matches!(self.follow(leader, lease_slot).await, End::Closed) {
+                if matches!(self.follow(leader, lease_slot).await, WatchEnd::Closed) {
                     return;
                 }
                 if let Some(claim) = &mut self.claim {
@@ -131,7 +131,7 @@ impl Watch {
     }
 
     /// Watches a leader for as long as it leads and responds.
-    async fn follow(&mut self, found: FoundLeader, lease_slot: i64) -> End {
+    async fn follow(&mut self, found: FoundLeader, lease_slot: i64) -> WatchEnd {
         let mut other_leader = self.hosts.await_other_leader(&found);
         let FoundLeader {
             mut connection,
@@ -141,14 +141,14 @@ impl Watch {
         } = found;
         let marked = timeout(RESPONSE_TIMEOUT, self.mark(&mut connection)).await;
         let Ok(Ok((marker, is_new))) = marked else {
-            return End::LeaderLost;
+            return WatchEnd::LeaderLost;
         };
         if is_new {
             if !self.hosts.may_be_promoted(identity) {
                 self.acknowledged.forget();
             }
             self.leader_state
-                .lead(&options, marker, self.hosts.standby_rule(&options));
+                .set_leader(&options, marker, self.hosts.standby_rule(&options));
             if let Some(claim) = &mut self.claim {
                 claim.server_changed();
             }
@@ -162,7 +162,7 @@ impl Watch {
                 .await
                 .is_err()
         {
-            return End::LeaderLost;
+            return WatchEnd::LeaderLost;
         }
         let mut barrier = self.barrier(&options, marker, identity);
         // The lease needs its own task, because it must be renewed while this task waits for the
@@ -179,11 +179,11 @@ impl Watch {
         let (mut ticks, mut warning_ticks) = (interval(CHECK_INTERVAL), interval(WARN_EVERY));
         warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut pool_ticks = interval(CHECK_POOL_EVERY);
-        let mut recorder = Recorder::new(identity);
+        let mut recorder = TimelineRecorder::new(identity);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
-                self.leader_state.mark_unusable(TAKEN, TAKEN);
-                return End::Closed;
+                self.leader_state.mark_unusable(LOCK_LOST, LOCK_LOST);
+                return WatchEnd::Closed;
             }
             tokio::select! {
                 biased;
@@ -191,31 +191,31 @@ impl Watch {
                     let Some(claim) = self.claim.take() else {
                         continue;
                     };
-                    let given = timeout(RESPONSE_TIMEOUT, claim.give_up(&mut connection)).await;
+                    let given = timeout(RESPONSE_TIMEOUT, claim.unlock_database(&mut connection)).await;
                     if !matches!(given, Ok(Ok(()))) {
-                        return End::LeaderLost;
+                        return WatchEnd::LeaderLost;
                     }
                 }
                 () = self.closed.cancelled(), if self.claim.is_none() => {
                     // Close explicitly, so that the server need not detect the disconnect itself.
                     let _ = timeout(RESPONSE_TIMEOUT, connection.close()).await;
-                    return End::Closed;
+                    return WatchEnd::Closed;
                 }
                 () = &mut other_leader => {
                     self.leader_state.mark_offline("another server is now the leader", OFFLINE);
-                    return End::LeaderLost;
+                    return WatchEnd::LeaderLost;
                 }
                 confirmed = &mut barrier.task => {
                     barrier.end(confirmed, &self.leader_state);
                 }
                 Some(request) = self.lock_requests.recv() => {
                     if timeout(RESPONSE_TIMEOUT, self.claim(request, &mut connection)).await.is_err() {
-                        return End::LeaderLost;
+                        return WatchEnd::LeaderLost;
                     }
                 }
                 _ = pool_ticks.tick() => {
                     if timeout(RESPONSE_TIMEOUT, self.leader_state.check_pool(&mut connection)).await.is_err() {
-                        return End::LeaderLost;
+                        return WatchEnd::LeaderLost;
                     }
                     pool_ticks.reset();
                 }
@@ -224,12 +224,12 @@ impl Watch {
                         Ok(Ok(())) => {}
                         // The next check detects whether the connection broke.
                         Ok(Err(error)) => tracing::debug!(%error, "can't check PostgreSQL's settings"),
-                        Err(_) => return End::LeaderLost,
+                        Err(_) => return WatchEnd::LeaderLost,
                     }
                 }
                 () = async { tokio::select! { _ = ticks.tick() => {} () = self.leader_state.check_requested() => {} } } => {
                     if !self.check_leader(&mut connection, &options).await {
-                        return End::LeaderLost;
+                        return WatchEnd::LeaderLost;
                     }
                     if barrier.is_due(&self.leader_state) {
                         barrier = self.barrier(&options, marker, identity);
@@ -242,7 +242,7 @@ impl Watch {
     async fn check_settings(
         &self,
         connection: &mut PgConnection,
-        recorder: &mut Recorder,
+        recorder: &mut TimelineRecorder,
     ) -> Result<(), sqlx::Error> {
         let (failover, pool_size) = (self.hosts.failover(), self.leader_state.pool_size());
         let checked = warnings::check(connection, failover, pool_size).await?;
@@ -256,7 +256,7 @@ impl Watch {
     async fn mark(&self, connection: &mut PgConnection) -> Result<(i64, bool), sqlx::Error> {
         warnings::announce_limit(connection, self.leader_state.pool_size()).await?;
         let known = self.leader_state.marker();
-        let share = sqlx::query_scalar(SHARE).bind(known);
+        let share = sqlx::query_scalar(SHARE_MARKER).bind(known);
         if share.fetch_one(&mut *connection).await? {
             return Ok((known, false));
         }
@@ -277,11 +277,13 @@ impl Watch {
         if let Some(clock) = &self.engine_context.database_clock {
             clock.note(sent_at, settings.now_ms());
         }
-        let mut trouble = self.hosts.trouble(&settings, options);
+        let mut durability_problem = self.hosts.durability_problem(&settings, options);
         // Settings of a role or database apply only to new connections, so check with a new one.
-        if self.leader_state.take_suspicion() || trouble.is_some() {
-            match timeout(RESPONSE_TIMEOUT, read_settings_afresh(options)).await {
-                Ok(Ok(settings)) => trouble = self.hosts.trouble(&settings, options),
+        if self.leader_state.take_unsafe_setting_flag() || durability_problem.is_some() {
+            match timeout(RESPONSE_TIMEOUT, read_settings_on_new_connection(options)).await {
+                Ok(Ok(settings)) => {
+                    durability_problem = self.hosts.durability_problem(&settings, options)
+                }
                 _ => return false,
             }
         }
@@ -292,7 +294,7 @@ impl Watch {
         {
             return false;
         }
-        self.leader_state.record_check(trouble);
+        self.leader_state.record_check(durability_problem);
         true
     }
 
@@ -314,8 +316,8 @@ impl Watch {
             // The barrier waits on a single connection for as long as no standby confirms it,
             // without reconnecting.
             task: Box::pin(async move {
-                let memory = is_new.then_some((&*acknowledged, &engine_context));
-                let confirmed = confirm(&options, marker, identity, &hosts, memory).await;
+                let known_state = is_new.then_some((&*acknowledged, &engine_context));
+                let confirmed = confirm(&options, marker, identity, &hosts, known_state).await;
                 match &confirmed {
                     Ok(is_held) => {
                         leader_state
@@ -323,7 +325,9 @@ impl Watch {
                             .fetch_or(*is_held, Ordering::SeqCst);
                         hosts.record_use(identity);
                     }
-                    Err(reason) if reason == EMPTY => leader_state.mark_unusable(EMPTY, EMPTY),
+                    Err(reason) if reason == EMPTY_DATABASE => {
+                        leader_state.mark_unusable(EMPTY_DATABASE, EMPTY_DATABASE)
+                    }
                     Err(reason) => tracing::warn!(
                         "can't confirm that the PostgreSQL leader's state is durable: {reason}"
                     ),
@@ -372,7 +376,9 @@ async fn released(claim: Option<&Claim>) {
     }
 }
 
-async fn read_settings_afresh(options: &PgConnectOptions) -> Result<ServerSettings, sqlx::Error> {
+async fn read_settings_on_new_connection(
+    options: &PgConnectOptions,
+) -> Result<ServerSettings, sqlx::Error> {
     let mut connection = postgres_url::connect(options).await?;
     let settings = ServerSettings::at(&mut connection).await?;
     connection.close().await?;
@@ -416,10 +422,10 @@ impl Barrier {
 }
 
 /// Reads the number of each drive.
-const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
+const READ_DRIVE_NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 
 /// Waits until a standby has confirmed everything that is visible on the server, or returns the
-/// reason for the failure. A new leader is also compared with the `memory` of this process: its
+/// reason for the failure. A new leader is also compared with the `known_state` of this process: its
 /// acknowledged writes and its drive numbers. Returns whether a new leader was an asynchronous
 /// standby.
 async fn confirm(
@@ -427,13 +433,13 @@ async fn confirm(
     marker: i64,
     identity: LeaderIdentity,
     hosts: &Hosts,
-    memory: Option<(&Acknowledged, &EngineContext)>,
+    known_state: Option<(&Acknowledged, &EngineContext)>,
 ) -> Result<bool, String> {
     let connecting = timeout(RESPONSE_TIMEOUT, postgres_url::connect(options)).await;
     let mut connection = connecting
         .map_err(|_| "no response".to_owned())?
         .map_err(error_message)?;
-    let share = sqlx::query_scalar(SHARE).bind(marker);
+    let share = sqlx::query_scalar(SHARE_MARKER).bind(marker);
     let is_marked: bool = share
         .fetch_one(&mut connection)
         .await
@@ -444,12 +450,12 @@ async fn confirm(
     let adopted = imported::adopt(&mut connection).await;
     adopted.map_err(
         |error| match crate::engine::postgres::sql_state(&error).as_deref() {
-            Some(NO_TABLE) => EMPTY.to_owned(),
+            Some(NO_TABLE) => EMPTY_DATABASE.to_owned(),
             _ => error_message(error),
         },
     )?;
     let mut is_held = false;
-    if let Some((acknowledged, engine_context)) = memory {
+    if let Some((acknowledged, engine_context)) = known_state {
         let checked = acknowledged.check(&mut connection, hosts.failover(), engine_context);
         checked.await.map_err(|error| error.to_string())?;
         let checked = asynchronous::check(&mut connection, identity, engine_context);
@@ -468,8 +474,8 @@ async fn confirm(
             .map_err(error_message)?;
         warning.map_or(Ok(()), Err)?;
     }
-    if let Some((_, EngineContext { drives, .. })) = memory {
-        let rows: Vec<(i64, Vec<u8>)> = sqlx::query_as(NUMBERS)
+    if let Some((_, EngineContext { drives, .. })) = known_state {
+        let rows: Vec<(i64, Vec<u8>)> = sqlx::query_as(READ_DRIVE_NUMBERS)
             .fetch_all(&mut connection)
             .await
             .map_err(error_message)?;

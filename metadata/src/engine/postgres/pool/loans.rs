@@ -46,17 +46,17 @@ pub(crate) struct Loans {
 
 struct Loan {
     pid: i32,
-    silent: Arc<Silence>,
+    silent: Arc<SilenceSignal>,
     checks: u32,
-    /// Since when the backend had waited for its client at the last check. `sightings` counts the
+    /// Since when the backend had waited for its client at the last check. `unchanged_checks` counts the
     /// consecutive checks that found the same time.
     waiting_since_us: Option<i64>,
-    sightings: u32,
+    unchanged_checks: u32,
 }
 
 /// Signals that a borrowed connection is silent.
 #[derive(Default)]
-pub(crate) struct Silence {
+pub(crate) struct SilenceSignal {
     token: CancellationToken,
     /// Has an additional reference while [`Self::found`] is awaited.
     waiters: Arc<()>,
@@ -65,7 +65,7 @@ pub(crate) struct Silence {
     was_woken: AtomicBool,
 }
 
-impl Silence {
+impl SilenceSignal {
     /// Completes when the connection is found to be silent. Await it concurrently with a statement.
     /// A borrower that does other work between statements is not suspected meanwhile.
     pub(crate) async fn found(&self) {
@@ -85,14 +85,14 @@ impl Silence {
 
 impl Loans {
     /// Returns the loan's id, and its signal.
-    pub(super) fn begin(&mut self, backend: Backend) -> (u64, Arc<Silence>) {
-        let silent = Arc::<Silence>::default();
+    pub(super) fn begin(&mut self, backend: Backend) -> (u64, Arc<SilenceSignal>) {
+        let silent = Arc::<SilenceSignal>::default();
         let loan = Loan {
             pid: backend.pid,
             silent: silent.clone(),
             checks: 0,
             waiting_since_us: None,
-            sightings: 0,
+            unchanged_checks: 0,
         };
         self.last_id += 1;
         self.open.insert(self.last_id, loan);
@@ -108,7 +108,7 @@ impl Loans {
     pub(super) fn overdue(&mut self) -> Vec<i32> {
         for loan in self.open.values_mut() {
             match Arc::strong_count(&loan.silent.waiters) {
-                1 => (loan.checks, loan.sightings) = (0, 0),
+                1 => (loan.checks, loan.unchanged_checks) = (0, 0),
                 _ => loan.checks += 1,
             }
         }
@@ -124,18 +124,21 @@ impl Loans {
     pub(super) fn cancel_silent(&mut self, activity: &Activity) -> usize {
         let mut cancelled = 0;
         for loan in self.open.values_mut().filter(|loan| loan.checks > 1) {
-            let since_us = activity.get(&loan.pid).copied().unwrap_or(Some(GONE));
+            let since_us = activity
+                .get(&loan.pid)
+                .copied()
+                .unwrap_or(Some(BACKEND_GONE));
             let is_unchanged = since_us.is_some() && since_us == loan.waiting_since_us;
             let was_woken = loan.silent.was_woken.swap(false, Ordering::Relaxed);
-            loan.sightings = match (is_unchanged, was_woken) {
+            loan.unchanged_checks = match (is_unchanged, was_woken) {
                 (false, _) => 1,
                 // The borrower was woken, so bytes may be arriving. Only lower the count instead of
                 // resetting it, because a timer in the borrower's task may have caused the wake-up.
-                (true, true) => loan.sightings.saturating_sub(1).max(1),
-                (true, false) => loan.sightings + 1,
+                (true, true) => loan.unchanged_checks.saturating_sub(1).max(1),
+                (true, false) => loan.unchanged_checks + 1,
             };
             loan.waiting_since_us = since_us;
-            if loan.sightings == SIGHTINGS {
+            if loan.unchanged_checks == SILENT_AFTER_CHECKS {
                 loan.silent.token.cancel();
                 cancelled += 1;
             }
@@ -185,10 +188,10 @@ pub(super) async fn terminate(
 
 /// Number of checks after which a connection counts as silent. They span three seconds, in which
 /// TCP retransmits a lost packet several times.
-const SIGHTINGS: u32 = 4;
+const SILENT_AFTER_CHECKS: u32 = 4;
 
 /// The placeholder wait time of a backend that no longer exists.
-const GONE: i64 = -1;
+const BACKEND_GONE: i64 = -1;
 
 const OWN_BACKEND: &str = "SELECT pid, COALESCE(CAST(EXTRACT(EPOCH FROM backend_start) * 1000000 AS BIGINT), 0) \
      FROM pg_stat_get_activity(pg_backend_pid())";

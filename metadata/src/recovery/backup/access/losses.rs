@@ -6,8 +6,8 @@
 //! could not have produced the state without it.
 
 use super::state::{
-    ATTACHMENTS, BUCKETS, CHANGED_TABLES, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row,
-    SETTINGS, State,
+    ATTACHMENTS, AccessState, BUCKETS, CHANGED_TABLES, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS,
+    Row, SETTINGS,
 };
 use crate::identity::keys::fingerprints::RETIRED;
 use crate::recovery::image::Cell;
@@ -27,7 +27,7 @@ const REFERENCES: [(&str, &[&str], &str); 8] = [
 
 /// Returns `new` with the rows of `old` that it has lost. Also returns whether a revocation may
 /// have changed those rows before the loss.
-pub(super) fn with_lost_rows(new: &State, old: &State) -> (State, bool) {
+pub(super) fn with_lost_rows(new: &AccessState, old: &AccessState) -> (AccessState, bool) {
     // Each change of IAM through Holdfast replaces this token. If both states have the same token,
     // nothing was revoked, so every missing IAM row was lost.
     let token = new.meta("iam_version");
@@ -59,7 +59,7 @@ pub(super) fn with_lost_rows(new: &State, old: &State) -> (State, bool) {
 }
 
 /// Whether the table was dropped, or has lost all its rows at once.
-fn is_emptied(new: &State, old: &State, table: &str) -> bool {
+fn is_emptied(new: &AccessState, old: &AccessState, table: &str) -> bool {
     let survives =
         |(key, row): (&Vec<Cell>, &Row)| !row.is_root_key() && new.rows(table).contains_key(key);
     let has_loss = new.was_truncated_since(old) || table == KEYS && has_lost_root_key(new, old);
@@ -68,8 +68,8 @@ fn is_emptied(new: &State, old: &State, table: &str) -> bool {
 
 /// Whether the root key's row was lost. Holdfast deletes that row only when it retires the key, and
 /// recreates a lost one at the next start.
-fn has_lost_root_key(new: &State, old: &State) -> bool {
-    let created = |state: &State| {
+fn has_lost_root_key(new: &AccessState, old: &AccessState) -> bool {
+    let created = |state: &AccessState| {
         let root = state.rows(KEYS).values().find(|it| it.is_root_key());
         root.map(|it| it.number("created_ms"))
     };

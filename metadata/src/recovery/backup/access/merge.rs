@@ -18,7 +18,8 @@ use holdfast_identity::{
 use serde_json::{Value, json};
 
 use super::state::{
-    ATTACHMENTS, BUCKETS, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS, State, text,
+    ATTACHMENTS, AccessState, BUCKETS, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS,
+    text,
 };
 use super::statements::{self, in_both, is_covered, is_deny, narrowed, normalized};
 use crate::identity::AUDIT_LOG_SETTING;
@@ -32,45 +33,45 @@ use crate::recovery::image::Cell;
 const KEPT_POLICY: &str = "kept-by-restore";
 
 /// Reduces `restored` to what both `old` and `grants` allow, and adds the Denies and disabled keys
-/// of `new`. Adds a line to `kept` for each change.
+/// of `new`. Adds a line to `kept_restrictions` for each change.
 pub(super) fn narrow(
-    restored: &mut State,
-    old: &State,
-    grants: &State,
-    new: &State,
-    kept: &mut BTreeSet<String>,
+    restored: &mut AccessState,
+    old: &AccessState,
+    grants: &AccessState,
+    new: &AccessState,
+    kept_restrictions: &mut BTreeSet<String>,
 ) {
     let mut merge = Merge {
         restored,
         old,
         grants,
         new,
-        kept,
-        tests_tags: tests_tags(old) || tests_tags(new),
+        kept_restrictions,
+        has_tag_conditions: has_tag_conditions(old) || has_tag_conditions(new),
     };
     merge.keys();
     merge.entities();
     merge.relations();
     merge.documents();
     merge.providers();
-    merge.narrow_holders();
+    merge.add_kept_policies();
     merge.buckets();
     merge.former_names();
 }
 
 struct Merge<'a> {
-    restored: &'a mut State,
-    old: &'a State,
-    grants: &'a State,
-    new: &'a State,
-    kept: &'a mut BTreeSet<String>,
+    restored: &'a mut AccessState,
+    old: &'a AccessState,
+    grants: &'a AccessState,
+    new: &'a AccessState,
+    kept_restrictions: &'a mut BTreeSet<String>,
     /// Whether a policy depends on the tags of users, roles or buckets.
-    tests_tags: bool,
+    has_tag_conditions: bool,
 }
 
 impl Merge<'_> {
     fn report_change(&mut self, subject: &str, change: &str) {
-        self.kept.insert(format!("{subject} {change}"));
+        self.kept_restrictions.insert(format!("{subject} {change}"));
     }
 
     /// Removes the access keys that were deleted since the backup, and carries later restrictions
@@ -111,7 +112,7 @@ impl Merge<'_> {
             // Later policies refer to the entity by these fields.
             for field in ["name", "path", "tags"] {
                 let value = &later.json("detail")[field];
-                if detail[field] != *value && (field != "tags" || self.tests_tags) {
+                if detail[field] != *value && (field != "tags" || self.has_tag_conditions) {
                     detail[field] = value.clone();
                     row.set("folded_name", later.text("folded_name"));
                     row.set("path", later.text("path"));
@@ -119,7 +120,7 @@ impl Merge<'_> {
                 }
             }
             if entity.text("kind") == "role" {
-                let trust = |state: &State| {
+                let trust = |state: &AccessState| {
                     let detail = state.rows(ENTITIES).get(id).map(|it| it.json("detail"));
                     statements::statements_of(
                         detail.unwrap_or_default()["trust"].as_str().unwrap_or(""),
@@ -127,9 +128,9 @@ impl Merge<'_> {
                 };
                 let subject = format!("the trust policy of {name}");
                 if let Some(document) = self.document(&subject, PolicyKind::Trust, trust) {
-                    let nobody = json!({"Effect": "Deny", "Principal": "*", "Action": "sts:*"});
+                    let deny_all = json!({"Effect": "Deny", "Principal": "*", "Action": "sts:*"});
                     detail["trust"] = document
-                        .unwrap_or_else(|| statements::document(&[nobody]))
+                        .unwrap_or_else(|| statements::document(&[deny_all]))
                         .into();
                 }
             }
@@ -159,7 +160,7 @@ impl Merge<'_> {
                     ),
                     ATTACHMENTS => {
                         let arn = row.text("policy_arn");
-                        let exists = attached(self.restored, arn).is_some();
+                        let exists = attached_statements(self.restored, arn).is_some();
                         (is_granted && exists, format!("stays without {arn}"))
                     }
                     _ => (true, String::new()),
@@ -180,7 +181,7 @@ impl Merge<'_> {
         &mut self,
         subject: &str,
         kind: PolicyKind,
-        read: impl Fn(&State) -> Vec<Value>,
+        read: impl Fn(&AccessState) -> Vec<Value>,
     ) -> Option<Option<String>> {
         let old = read(self.old);
         let result = narrowed(&old, &read(self.grants), &read(self.new));
@@ -193,11 +194,11 @@ impl Merge<'_> {
         if result.iter().any(|it| is_deny(it) && !old.contains(it)) {
             self.report_change(subject, "keeps its later Denies");
         }
-        Some((!result.is_empty()).then(|| self.checked(subject, kind, &result)))
+        Some((!result.is_empty()).then(|| self.validated_document(subject, kind, &result)))
     }
 
     /// Returns the policy document with the statements `result`, and reports it if it is invalid.
-    fn checked(&mut self, subject: &str, kind: PolicyKind, result: &[Value]) -> String {
+    fn validated_document(&mut self, subject: &str, kind: PolicyKind, result: &[Value]) -> String {
         let document = statements::document(result);
         if let Err(error) = AccessPolicy::parse(&document, kind) {
             self.report_change(
@@ -216,7 +217,7 @@ impl Merge<'_> {
                 row.text("name"),
                 entity_name(self.old, &key[0])
             );
-            let read = |state: &State| statements_in(state.rows(INLINE).get(&key));
+            let read = |state: &AccessState| statements_in(state.rows(INLINE).get(&key));
             match self.document(&subject, PolicyKind::Identity, read) {
                 None => {}
                 Some(None) => drop(self.restored.rows_mut(INLINE).remove(&key)),
@@ -227,7 +228,7 @@ impl Merge<'_> {
             }
         }
         for (id, policy) in self.restored.rows(ENTITIES).clone() {
-            let read = |state: &State| managed(state, &id[0]);
+            let read = |state: &AccessState| managed_statements(state, &id[0]);
             if policy.text("kind") == "policy"
                 && let Some(document) =
                     self.document(&entity_name(self.old, &id[0]), PolicyKind::Identity, read)
@@ -261,7 +262,7 @@ impl Merge<'_> {
             let has_policy = |group: &str, arn: &Value| {
                 let arns = old["groups"][group].as_array();
                 arns.is_some_and(|it| it.contains(arn))
-                    && attached(self.restored, arn.as_str().unwrap_or("")).is_some()
+                    && attached_statements(self.restored, arn.as_str().unwrap_or("")).is_some()
             };
             let (mut settings, mut lacks_deny) = (later.clone(), false);
             settings["audiences"] =
@@ -271,7 +272,7 @@ impl Merge<'_> {
                     continue;
                 };
                 for arn in arns.extract_if(.., |it| !has_policy(group, it)) {
-                    let policy = attached(self.new, arn.as_str().unwrap_or(""));
+                    let policy = attached_statements(self.new, arn.as_str().unwrap_or(""));
                     lacks_deny |= policy.iter().flatten().any(is_deny);
                 }
             }
@@ -300,7 +301,7 @@ impl Merge<'_> {
     /// lose. In the newer state, it got them from policies or groups that the restored state lacks.
     /// They are its Denies, and the permissions that it has in both states. Groups come first,
     /// because their members inherit from them.
-    fn narrow_holders(&mut self) {
+    fn add_kept_policies(&mut self) {
         for kind in ["group", "user", "role"] {
             for (id, entity) in self.old.rows(ENTITIES) {
                 if entity.text("kind") != kind || !self.restored.rows(ENTITIES).contains_key(id) {
@@ -308,7 +309,7 @@ impl Merge<'_> {
                 }
                 let [old, grants, new, present] =
                     [self.old, self.grants, self.new, &*self.restored]
-                        .map(|it| effective(it, &id[0]));
+                        .map(|it| effective_statements(it, &id[0]));
                 let mut missing: Vec<Value> = Vec::new();
                 for statement in narrowed(&old, &grants, &new) {
                     if !is_covered(&statement, &present) && !is_covered(&statement, &missing) {
@@ -339,7 +340,7 @@ impl Merge<'_> {
                 let subject = format!("the policy {KEPT_POLICY} of {name}");
                 row.set(
                     "document",
-                    self.checked(&subject, PolicyKind::Identity, &missing),
+                    self.validated_document(&subject, PolicyKind::Identity, &missing),
                 );
                 self.restored.rows_mut(INLINE).insert(key, row);
             }
@@ -361,7 +362,7 @@ impl Merge<'_> {
                 self.report_change(&name, "keeps its later default encryption");
             }
             let id = &id[0];
-            let read = |state: &State| {
+            let read = |state: &AccessState| {
                 statements::statements_of(settings(state, id).0.get(POLICY).map_or("", |it| it))
             };
             if let Some(policy) =
@@ -370,7 +371,8 @@ impl Merge<'_> {
                 self.set(id, POLICY, policy);
             }
             let (before, later) = (settings(old, id), settings(self.grants, id));
-            for (setting, value, change) in bucket_changes(&before, &later, self.tests_tags) {
+            for (setting, value, change) in bucket_changes(&before, &later, self.has_tag_conditions)
+            {
                 self.set(id, setting, value);
                 self.report_change(&name, change);
             }
@@ -441,7 +443,7 @@ fn later_encryption(old: &Row, later: &Row) -> Option<String> {
 fn bucket_changes(
     old: &Settings,
     later: &Settings,
-    tests_tags: bool,
+    has_tag_conditions: bool,
 ) -> Vec<(&'static str, Option<String>, &'static str)> {
     let mut changes = Vec::new();
     let acl = |it: &Settings| serde_json::from_str::<Acl>(it.0.get(ACL)?).ok();
@@ -475,7 +477,7 @@ fn bucket_changes(
     if old.0.contains_key(WEBSITE) && !later.0.contains_key(WEBSITE) {
         changes.push((WEBSITE, None, "stays without its website"));
     }
-    if tests_tags && old.0.get("tags") != later.0.get("tags") {
+    if has_tag_conditions && old.0.get("tags") != later.0.get("tags") {
         changes.push(("tags", later.0.get("tags").cloned(), "keeps its later tags"));
     }
     changes
@@ -483,19 +485,22 @@ fn bucket_changes(
 
 /// Lists the access to the `restored` store that the `newer` state does not have. The server's root
 /// key and object ACLs are not included.
-pub(super) fn unverified_access(restored: &State, newer: Option<&State>) -> BTreeSet<String> {
-    let lacking = |table| {
+pub(super) fn unverified_access(
+    restored: &AccessState,
+    newer: Option<&AccessState>,
+) -> BTreeSet<String> {
+    let rows_not_in_newer = |table| {
         let rows = restored.rows(table).iter();
         rows.filter(move |it| newer.is_none_or(|newer| !newer.rows(table).contains_key(it.0)))
     };
-    let keys = lacking(KEYS).filter(|it| it.1.is_enabled_key() && !it.1.is_root_key());
+    let keys = rows_not_in_newer(KEYS).filter(|it| it.1.is_enabled_key() && !it.1.is_root_key());
     let mut lines = BTreeSet::from_iter(keys.map(|it| key_name(restored, it.1)));
-    for (id, entity) in lacking(ENTITIES) {
+    for (id, entity) in rows_not_in_newer(ENTITIES) {
         if ["role", "oidc-provider"].contains(&entity.text("kind")) {
             lines.insert(entity_name(restored, &id[0]));
         }
     }
-    for (_, setting) in lacking(SETTINGS) {
+    for (_, setting) in rows_not_in_newer(SETTINGS) {
         let (name, value) = (
             bucket_name(restored, setting.number("bucket_id")),
             setting.text("value"),
@@ -515,12 +520,12 @@ pub(super) fn unverified_access(restored: &State, newer: Option<&State>) -> BTre
 }
 
 /// Whether `state` has this bucket, and not a later one with the same id.
-pub(super) fn has_bucket(state: &State, id: &[Cell], bucket: &Row) -> bool {
+pub(super) fn has_bucket(state: &AccessState, id: &[Cell], bucket: &Row) -> bool {
     let found = state.rows(BUCKETS).get(id);
     found.is_some_and(|it| it.cell("created_ms") == bucket.cell("created_ms"))
 }
 
-fn settings(state: &State, bucket: &Cell) -> Settings {
+fn settings(state: &AccessState, bucket: &Cell) -> Settings {
     let rows = state.rows_of(SETTINGS, bucket).into_iter();
     Settings(
         rows.map(|it| (it.text("name").to_owned(), it.text("value").to_owned()))
@@ -537,32 +542,33 @@ fn version_key(policy: &Row) -> Vec<Cell> {
 }
 
 /// Returns the statements of the default version of the managed policy `id`.
-fn managed(state: &State, id: &Cell) -> Vec<Value> {
+fn managed_statements(state: &AccessState, id: &Cell) -> Vec<Value> {
     let policy = state.rows_of(ENTITIES, id).pop();
     statements_in(policy.and_then(|it| state.rows(DOCUMENTS).get(&version_key(it))))
 }
 
 /// Returns the statements of a built-in or managed policy, or `None` if it does not exist.
-fn attached(state: &State, arn: &str) -> Option<Vec<Value>> {
+fn attached_statements(state: &AccessState, arn: &str) -> Option<Vec<Value>> {
     if let Some(policy) = builtin::find(arn) {
         return Some(statements::statements_of(policy.text));
     }
     let id = state.policies.get(arn)?;
     let exists = !state.rows_of(ENTITIES, id).is_empty();
-    exists.then(|| managed(state, id))
+    exists.then(|| managed_statements(state, id))
 }
 
 /// Returns all statements that apply to a user, group or role.
-fn effective(state: &State, holder: &Cell) -> Vec<Value> {
+fn effective_statements(state: &AccessState, holder: &Cell) -> Vec<Value> {
     let rows = |table| state.rows_of(table, holder).into_iter();
     let inline = rows(INLINE).flat_map(|it| statements_in(Some(it)));
-    let policies = rows(ATTACHMENTS).filter_map(|it| attached(state, it.text("policy_arn")));
-    let groups = rows(MEMBERS).flat_map(|it| effective(state, &it.cell("group_id")));
+    let policies =
+        rows(ATTACHMENTS).filter_map(|it| attached_statements(state, it.text("policy_arn")));
+    let groups = rows(MEMBERS).flat_map(|it| effective_statements(state, &it.cell("group_id")));
     inline.chain(policies.flatten()).chain(groups).collect()
 }
 
 /// Returns all stored texts that may contain an access policy.
-fn policy_texts(state: &State) -> impl Iterator<Item = &str> {
+fn policy_texts(state: &AccessState) -> impl Iterator<Item = &str> {
     let columns = [
         (INLINE, "document"),
         (DOCUMENTS, "document"),
@@ -576,7 +582,7 @@ fn policy_texts(state: &State) -> impl Iterator<Item = &str> {
 }
 
 /// Whether any policy has a condition on the tags of principals, resources or buckets.
-fn tests_tags(state: &State) -> bool {
+fn has_tag_conditions(state: &AccessState) -> bool {
     let mut texts = policy_texts(state).map(str::to_ascii_lowercase);
     texts.any(|text| {
         ["principaltag", "resourcetag", "buckettag"]
@@ -585,7 +591,7 @@ fn tests_tags(state: &State) -> bool {
     })
 }
 
-pub(super) fn object_tag_tests(states: [&State; 2]) -> TagTests {
+pub(super) fn object_tag_tests(states: [&AccessState; 2]) -> TagTests {
     let mut tests = TagTests::default();
     for text in states.into_iter().flat_map(policy_texts) {
         tests.add(text);
@@ -593,7 +599,7 @@ pub(super) fn object_tag_tests(states: [&State; 2]) -> TagTests {
     tests
 }
 
-fn entity_name(state: &State, id: &Cell) -> String {
+fn entity_name(state: &AccessState, id: &Cell) -> String {
     let entity = state
         .rows_of(ENTITIES, id)
         .pop()
@@ -601,25 +607,25 @@ fn entity_name(state: &State, id: &Cell) -> String {
         .unwrap_or_default();
     let detail = entity.json("detail");
     let name = detail["name"].as_str().unwrap_or("?");
-    format!("{} {name}{}", entity.text("kind"), of_account(&entity))
+    format!("{} {name}{}", entity.text("kind"), account_suffix(&entity))
 }
 
-fn key_name(state: &State, key: &Row) -> String {
+fn key_name(state: &AccessState, key: &Row) -> String {
     let name = key.text("access_key");
     match key.cell("user_id") {
-        Cell::Null => format!("root key {name}{}", of_account(key)),
+        Cell::Null => format!("root key {name}{}", account_suffix(key)),
         user => format!("key {name} of {}", entity_name(state, &user)),
     }
 }
 
-fn of_account(row: &Row) -> String {
+fn account_suffix(row: &Row) -> String {
     match row.text("account_id") {
         account if account.is_empty() || account == AccountId::FIRST.to_string() => String::new(),
         account => format!(" in account {account}"),
     }
 }
 
-pub(super) fn bucket_name(state: &State, id: i64) -> String {
+pub(super) fn bucket_name(state: &AccessState, id: i64) -> String {
     let bucket = state.rows_of(BUCKETS, &Cell::Integer(id)).pop();
     format!("bucket {}", bucket.map_or("?", |it| it.text("name")))
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::merge::{bucket_name, has_bucket, object_tag_tests};
 use super::source::{Source, VersionSink};
-use super::state::{BUCKETS, Row, State};
+use super::state::{AccessState, BUCKETS, Row};
 use crate::identity::access::object_acl::common_access;
 use crate::identity::access::object_tags::TagTests;
 use crate::model::Attributes;
@@ -25,12 +25,12 @@ use crate::snapshots::loses_encryption;
 /// The attributes of a version that affect access.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Protection {
+pub(super) struct AclAndTags {
     pub(super) access: Option<ObjectAccess>,
     pub(super) tags: BTreeMap<String, String>,
 }
 
-impl Protection {
+impl AclAndTags {
     /// Returns the version's attributes as JSON, or an empty string for a private version without
     /// tags, which needs no parsing.
     fn attributes_json(version: &Row) -> &str {
@@ -56,18 +56,18 @@ pub(super) struct Changes(Mutex<Connection>);
 
 impl Changes {
     /// Removes and returns a page of changes, each with its version's `uid`.
-    pub(super) fn take_page(&self) -> rusqlite::Result<Vec<(Vec<u8>, Protection)>> {
+    pub(super) fn take_page(&self) -> rusqlite::Result<Vec<(Vec<u8>, AclAndTags)>> {
         let sql = "DELETE FROM changes WHERE rowid IN (SELECT rowid FROM changes ORDER BY rowid LIMIT 1000) RETURNING uid, protection";
         let spool = self.0.lock();
         let mut statement = spool.prepare_cached(sql)?;
         let read =
-            |it: &rusqlite::Row<'_>| Ok((it.get(0)?, Protection::parse(&it.get::<_, String>(1)?)));
+            |it: &rusqlite::Row<'_>| Ok((it.get(0)?, AclAndTags::parse(&it.get::<_, String>(1)?)));
         statement.query_map([], read)?.collect()
     }
 }
 
 /// One line of the report: a bucket's id, and the attribute of its objects (`ACLs` or `tags`).
-type Subject = (i64, &'static str);
+type ReportKey = (i64, &'static str);
 
 pub(super) const ACLS: &str = "ACLs";
 
@@ -79,17 +79,17 @@ const MAX_NAMED_KEYS: usize = 20;
 pub(super) struct ObjectComparison {
     pub(super) changes: Option<Changes>,
     /// Number of changed versions.
-    narrowed: BTreeMap<Subject, u64>,
+    narrowed: BTreeMap<ReportKey, u64>,
     /// Buckets with a version that may grant access, and that is deleted, overwritten or hidden in
     /// the newer state.
-    pub(super) unknown: BTreeSet<Subject>,
+    pub(super) unknown: BTreeSet<ReportKey>,
     /// For each bucket, the first keys of the objects that lose their encryption, and the number of
     /// further objects.
     unencrypted: BTreeMap<i64, (Vec<String>, u64)>,
 }
 
 impl ObjectComparison {
-    pub(super) fn describe_unencrypted(&self, old: &State) -> Vec<String> {
+    pub(super) fn describe_unencrypted(&self, old: &AccessState) -> Vec<String> {
         let mut lines = Vec::new();
         for (id, (keys, others)) in &self.unencrypted {
             let bucket = bucket_name(old, *id);
@@ -101,13 +101,13 @@ impl ObjectComparison {
 
     pub(super) fn describe(
         &self,
-        old: &State,
-        kept: &mut BTreeSet<String>,
+        old: &AccessState,
+        kept_restrictions: &mut BTreeSet<String>,
         open: &mut BTreeSet<String>,
     ) {
         for ((id, kind), count) in &self.narrowed {
             let bucket = bucket_name(old, *id);
-            kept.insert(format!(
+            kept_restrictions.insert(format!(
                 "{bucket} keeps the later, narrower {kind} of its objects: {count}"
             ));
         }
@@ -123,8 +123,8 @@ impl ObjectComparison {
 /// Compares the versions of the two states. The backup's versions are read only if one has a shared
 /// ACL, a policy tests object tags, or a later object is encrypted.
 pub(super) async fn compare(
-    (backup, old): (&Source, &State),
-    (newer, new): (&Source, &State),
+    (backup, old): (&Source, &AccessState),
+    (newer, new): (&Source, &AccessState),
 ) -> Result<ObjectComparison, RestoreError> {
     let (tests, mut outcome) = (object_tag_tests([old, new]), ObjectComparison::default());
     let buckets = old
@@ -218,7 +218,7 @@ impl VersionScan {
                 key,
                 version.number("sequence"),
                 version.number("is_marker"),
-                Protection::attributes_json(version),
+                AclAndTags::attributes_json(version),
             ])?;
         }
         Ok(())
@@ -294,7 +294,7 @@ impl VersionScan {
     /// backup.
     fn narrow(&mut self, version: &Row) -> rusqlite::Result<()> {
         let (text, bucket) = (
-            Protection::attributes_json(version),
+            AclAndTags::attributes_json(version),
             version.number("bucket_id"),
         );
         if text.is_empty() && self.tests.is_empty() {
@@ -306,9 +306,9 @@ impl VersionScan {
         if !is_deleted && protections.iter().all(|it| it == text) {
             return Ok(());
         }
-        let old = Protection::parse(text);
+        let old = AclAndTags::parse(text);
         let mut restored = old.clone();
-        for later in protections.iter().map(|it| Protection::parse(it)) {
+        for later in protections.iter().map(|it| AclAndTags::parse(it)) {
             if restored.is_shared() {
                 restored.access = common_access(restored.access.as_ref(), later.access.as_ref());
             }

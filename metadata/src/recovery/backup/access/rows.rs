@@ -6,8 +6,8 @@ use futures::TryStreamExt as _;
 use sqlx::{AssertSqlSafe, Row as _};
 use uuid::Uuid;
 
-use super::objects::{Changes, Protection};
-use super::state::{BUCKETS, CHANGED_TABLES, Row, State, text};
+use super::objects::{AclAndTags, Changes};
+use super::state::{AccessState, BUCKETS, CHANGED_TABLES, Row, text};
 use crate::model::{Attributes, BucketId, VersionId};
 use crate::objects::lookup::row_check::{self, Columns};
 use crate::recovery::backup::RestoreError;
@@ -22,7 +22,11 @@ pub struct Revocations {
 
 impl Revocations {
     /// Builds the statements that turn the rows of `old` into those of `restored`.
-    pub(super) fn between(old: &State, restored: &State, objects: Option<Changes>) -> Self {
+    pub(super) fn between(
+        old: &AccessState,
+        restored: &AccessState,
+        objects: Option<Changes>,
+    ) -> Self {
         let (mut deletes, mut inserts) = (Vec::new(), Vec::new());
         for (table, key_columns) in CHANGED_TABLES {
             let (before, after) = (old.rows(table), restored.rows(table));
@@ -79,7 +83,7 @@ impl Revocations {
             && !page.is_empty()
         {
             for (uid, protection) in page {
-                protect(&mut database, Cell::Bytes(uid), &protection).await?;
+                set_acl_and_tags(&mut database, Cell::Bytes(uid), &protection).await?;
             }
         }
         Ok(())
@@ -87,24 +91,30 @@ impl Revocations {
 }
 
 /// Replaces the ACL and tags of one version, and recomputes its row's checksum.
-async fn protect(
+async fn set_acl_and_tags(
     database: &mut Target<'_>,
     uid: Cell,
-    protection: &Protection,
+    protection: &AclAndTags,
 ) -> sqlx::Result<()> {
-    let sql = format!("SELECT {} FROM versions WHERE uid = $1", CHECKED.join(", "));
-    let mut sealed = None;
-    let seal = &mut |cells| sealed = with_protection(&Row::of_columns(&CHECKED, cells), protection);
+    let sql = format!(
+        "SELECT {} FROM versions WHERE uid = $1",
+        CHECKSUMMED_COLUMNS.join(", ")
+    );
+    let mut checksummed_json = None;
+    let seal = &mut |cells| {
+        checksummed_json =
+            with_protection(&Row::of_columns(&CHECKSUMMED_COLUMNS, cells), protection)
+    };
     each_row(database, sql, std::slice::from_ref(&uid), seal).await?;
-    if let Some(sealed) = sealed {
+    if let Some(checksummed_json) = checksummed_json {
         let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1".to_owned();
-        each_row(database, sql, &[uid, text(sealed)], &mut drop).await?;
+        each_row(database, sql, &[uid, text(checksummed_json)], &mut drop).await?;
     }
     Ok(())
 }
 
 /// The columns that the checksum of a version's row covers.
-const CHECKED: [&str; 10] = [
+const CHECKSUMMED_COLUMNS: [&str; 10] = [
     "uid",
     "bucket_id",
     "key",
@@ -119,7 +129,7 @@ const CHECKED: [&str; 10] = [
 
 /// Returns the stored attributes with the ACL and tags replaced. Returns `None` for a damaged row,
 /// which must stay unreadable.
-fn with_protection(row: &Row, protection: &Protection) -> Option<String> {
+fn with_protection(row: &Row, protection: &AclAndTags) -> Option<String> {
     let number = |column| row.number(column).cast_unsigned();
     let columns = Columns {
         uid: &Uuid::from_slice(row.bytes("uid")).ok()?,
@@ -133,13 +143,13 @@ fn with_protection(row: &Row, protection: &Protection) -> Option<String> {
         last_modified_ms: number("last_modified_ms"),
         parts: (row.cell("parts") != Cell::Null).then(|| number("parts") as u32),
     };
-    let stored = Some(row.text("attributes")).filter(|it| columns.agree_with(it))?;
+    let stored = Some(row.text("attributes")).filter(|it| columns.matches_checksum(it))?;
     let attributes = Attributes {
         access: protection.access.clone(),
         tags: protection.tags.clone(),
         ..serde_json::from_str(stored).ok()?
     };
-    row_check::sealed(&columns, &attributes).ok()
+    row_check::checksummed_json(&columns, &attributes).ok()
 }
 
 /// Runs a statement, and passes each row to `take` as it arrives.

@@ -10,7 +10,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, SqliteConnection};
 
 use super::rows::each_row;
-use super::state::{Row, State};
+use super::state::{AccessState, Row};
 use crate::engine::postgres::Hosts;
 use crate::recovery::backup::RestoreError;
 use crate::recovery::image::{Frame, ImageError, ImageReader, Target};
@@ -62,12 +62,15 @@ impl Source {
 
     /// Reads the state. Returns `None` if the source holds no metadata of the store that `old` is a
     /// backup of.
-    pub(super) async fn state(&self, old: &State) -> Result<Option<State>, RestoreError> {
+    pub(super) async fn state(
+        &self,
+        old: &AccessState,
+    ) -> Result<Option<AccessState>, RestoreError> {
         let state = match self {
-            Self::Image(file) => State::of_image(rewound(file)?).await?,
+            Self::Image(file) => AccessState::of_image(rewound(file)?).await?,
             Self::Sqlite(path) => {
                 let mut connection = open_sqlite(path).await?;
-                let state = State::of_database(Target::Sqlite(&mut connection), old).await;
+                let state = AccessState::of_database(Target::Sqlite(&mut connection), old).await;
                 connection.close().await?;
                 state?
             }
@@ -77,8 +80,10 @@ impl Source {
                            AND COALESCE(to_regclass('access_keys'), to_regclass('placements')) IS NOT NULL";
                 let has_metadata: bool = sqlx::query_scalar(sql).fetch_one(&mut connection).await?;
                 let state = match has_metadata {
-                    true => State::of_database(Target::Postgres(&mut connection), old).await?,
-                    false => State::default(),
+                    true => {
+                        AccessState::of_database(Target::Postgres(&mut connection), old).await?
+                    }
+                    false => AccessState::default(),
                 };
                 connection.close().await?;
                 state

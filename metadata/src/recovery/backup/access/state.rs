@@ -11,7 +11,7 @@ use std::io::{self, BufReader};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::objects::Protection;
+use super::objects::AclAndTags;
 use super::rows::each_row;
 use crate::identity::keys::fingerprints::RETIRED;
 use crate::recovery::image::{
@@ -51,7 +51,7 @@ pub(super) struct Row(pub(super) BTreeMap<String, Cell>);
 pub(super) type Rows = BTreeMap<Vec<Cell>, Row>;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct State {
+pub(super) struct AccessState {
     tables: BTreeMap<String, Rows>,
     /// In an image, the buckets with a version whose ACL has a grant to others.
     pub(super) shared_buckets: BTreeSet<i64>,
@@ -138,7 +138,7 @@ pub(super) fn text(value: impl Into<String>) -> Cell {
     Cell::Text(value.into())
 }
 
-impl State {
+impl AccessState {
     pub(super) async fn of_image(file: File) -> Result<Self, ImageError> {
         let read = move || {
             let mut image = ImageReader::new(Box::new(BufReader::with_capacity(1 << 20, file)))?;
@@ -215,7 +215,7 @@ impl State {
                 (cell("bucket_id"), cell("attributes"))
                 && !self.shared_buckets.contains(bucket)
                 && attributes.contains("\"access\":")
-                && Protection::parse(attributes).is_shared()
+                && AclAndTags::parse(attributes).is_shared()
             {
                 self.shared_buckets.insert(*bucket);
             }
@@ -287,14 +287,14 @@ impl State {
 
     /// Whether this state has the record of the backup `old`. That record is committed before the
     /// image is taken.
-    fn knows_backup(&self, old: &Self) -> bool {
+    fn has_backup_record(&self, old: &Self) -> bool {
         let key = |id: Uuid| vec![Cell::Bytes(id.as_bytes().to_vec())];
         (old.backup).is_some_and(|id| self.rows("backups").contains_key(&key(id)))
     }
 
     /// Whether this state is at least as new as `old`.
     pub(super) fn is_after(&self, old: &Self) -> bool {
-        let wins_tie = self.knows_backup(old) || self.reached_ms() >= old.reached_ms();
+        let wins_tie = self.has_backup_record(old) || self.reached_ms() >= old.reached_ms();
         (self.position(), wins_tie) > (old.position(), false)
     }
 
@@ -303,20 +303,20 @@ impl State {
     pub(super) fn descends_from(&self, old: &Self) -> bool {
         let restored_ms = self.meta(RESTORED_ROW).parse::<u64>();
         let continues = self.position().0 == old.position().0
-            || self.knows_backup(old)
+            || self.has_backup_record(old)
             || restored_ms.is_ok_and(|it| it >= old.taken_ms);
-        continues && !self.has_break(Cause::Drill, old)
+        continues && !self.has_recorded_loss(Cause::Drill, old)
     }
 
     /// Whether the database has recorded a loss of rows with this `cause` since `old` was taken.
-    fn has_break(&self, cause: Cause, old: &Self) -> bool {
+    fn has_recorded_loss(&self, cause: Cause, old: &Self) -> bool {
         let ledger: Ledger = serde_json::from_str(self.meta(LEDGER_ROW)).unwrap_or_default();
         let mut points = ledger.points.iter();
         points.any(|it| it.cause == cause && it.break_seconds >= old.taken_ms / 1000)
     }
 
     pub(super) fn was_truncated_since(&self, old: &Self) -> bool {
-        self.has_truncation || self.has_break(Cause::Truncated, old)
+        self.has_truncation || self.has_recorded_loss(Cause::Truncated, old)
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) fn narrowed(old: &[Value], grants: &[Value], denies: &[Value]) -> Vec
         if is_deny(statement) || is_covered(statement, grants) {
             result.push(statement.clone());
         } else {
-            result.extend(grants.iter().filter_map(|it| common(statement, it)));
+            result.extend(grants.iter().filter_map(|it| intersect(statement, it)));
         }
     }
     for deny in denies.iter().filter(|it| is_deny(it)) {
@@ -50,7 +50,9 @@ pub(super) fn narrowed(old: &[Value], grants: &[Value], denies: &[Value]) -> Vec
 /// Whether one of `others` has the same effect, and matches every request that `statement` matches.
 pub(super) fn is_covered(statement: &Value, others: &[Value]) -> bool {
     let unchanged = Some(Value::Object(normalized(statement)));
-    others.iter().any(|it| common(statement, it) == unchanged)
+    others
+        .iter()
+        .any(|it| intersect(statement, it) == unchanged)
 }
 
 /// Returns the statement without its `Sid`, and with a sorted list wherever a list is allowed.
@@ -60,15 +62,18 @@ pub(super) fn normalized(statement: &Value) -> Map<String, Value> {
     for (name, value) in &mut fields {
         let is_everybody = name.ends_with("Principal") && *value == "*";
         if name != "Effect" && !is_everybody {
-            *value = listed(value);
+            *value = as_sorted_lists(value);
         }
     }
     fields
 }
 
-fn listed(value: &Value) -> Value {
+fn as_sorted_lists(value: &Value) -> Value {
     match value {
-        Value::Object(fields) => fields.iter().map(|it| (it.0, listed(it.1))).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|it| (it.0, as_sorted_lists(it.1)))
+            .collect(),
         Value::Array(items) => sorted(items.clone()),
         single => json!([single]),
     }
@@ -85,7 +90,7 @@ fn items(list: &Value) -> &[Value] {
 }
 
 /// Returns a statement that matches only requests which both statements match.
-fn common(a: &Value, b: &Value) -> Option<Value> {
+fn intersect(a: &Value, b: &Value) -> Option<Value> {
     let (mut result, mut other) = (normalized(a), normalized(b));
     for name in ["Action", "Resource", "Principal"] {
         let negated = format!("Not{name}");
@@ -113,15 +118,15 @@ fn is_everything(value: &Value) -> bool {
     *value == "*" || *value == json!(["*"])
 }
 
-/// Adds the fields of `other`. `both` combines two different values of one field.
+/// Adds the fields of `other`. `combine` combines two different values of one field.
 fn merge(
     fields: &mut Map<String, Value>,
     other: Map<String, Value>,
-    both: impl Fn(&str, &Value, &Value) -> Option<Value>,
+    combine: impl Fn(&str, &Value, &Value) -> Option<Value>,
 ) -> Option<()> {
     for (name, value) in other {
         let merged = match fields.get(&name) {
-            Some(own) if *own != value => both(&name, own, &value)?,
+            Some(own) if *own != value => combine(&name, own, &value)?,
             _ => value,
         };
         fields.insert(name, merged);

@@ -25,7 +25,7 @@ pub(super) struct SlowHolders {
     leaving: Option<DriveId>,
     /// When the journal left each drive. Without this, the journal would alternate between two slow
     /// drives.
-    left: BTreeMap<DriveId, Instant>,
+    departures: BTreeMap<DriveId, Instant>,
 }
 
 impl SlowHolders {
@@ -38,7 +38,7 @@ impl SlowHolders {
         };
         for &(took, drive) in &*times {
             if took > (median * LATE_FACTOR).max(median + LATE_MIN) {
-                *self.delays.entry(drive).or_default() += (took - median).min(COUNTED_MAX);
+                *self.delays.entry(drive).or_default() += (took - median).min(MAX_DELAY_PER_APPEND);
             } else {
                 self.delays.remove(&drive);
             }
@@ -46,7 +46,9 @@ impl SlowHolders {
     }
 
     fn is_slow(&self, drive: DriveId) -> bool {
-        self.delays.get(&drive).is_some_and(|it| *it >= SLOW_AFTER)
+        self.delays
+            .get(&drive)
+            .is_some_and(|it| *it >= SLOW_TOTAL_DELAY)
     }
 }
 
@@ -65,8 +67,10 @@ impl JournalManager {
         let Some(slow) = holders.find(|it| self.slow.is_slow(*it)) else {
             return;
         };
-        self.slow.left.retain(|_, at| at.elapsed() < AVOIDED_FOR);
-        let is_fast = |drive: &DriveId| !self.slow.left.contains_key(drive);
+        self.slow
+            .departures
+            .retain(|_, at| at.elapsed() < SLOW_DRIVE_COOLDOWN);
+        let is_fast = |drive: &DriveId| !self.slow.departures.contains_key(drive);
         let Some(new) = self.candidates().find(is_fast) else {
             return;
         };
@@ -107,7 +111,7 @@ impl JournalManager {
         };
         let now = Instant::now();
         self.slow.delays.remove(&slow);
-        self.slow.left.insert(slow, now);
+        self.slow.departures.insert(slow, now);
         // Treat a slow drive as failed, because writing the new term's notice to it would delay
         // commits. A draining drive still gets the notice, since the quorum may need that drive.
         if !self.config.size.draining.contains(&slow) {
@@ -122,11 +126,11 @@ impl JournalManager {
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(100);
 /// A hand-over costs an image of the database, so it waits until commits have lost this much time.
-const SLOW_AFTER: Duration = Duration::from_secs(5);
+const SLOW_TOTAL_DELAY: Duration = Duration::from_secs(5);
 /// The most that one append adds to a drive's delay, so that one long pause does not make the drive
 /// slow.
-const COUNTED_MAX: Duration = Duration::from_millis(500);
-const AVOIDED_FOR: Duration = Duration::from_secs(3600);
+const MAX_DELAY_PER_APPEND: Duration = Duration::from_millis(500);
+const SLOW_DRIVE_COOLDOWN: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
 mod tests {

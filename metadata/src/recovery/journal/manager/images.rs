@@ -22,7 +22,7 @@ use crate::recovery::journal::names::Name;
 pub(super) struct ImageTask {
     pub(super) task: JoinHandle<io::Result<WrittenImage>>,
     begun_ms: u64,
-    joining: bool,
+    adds_holders: bool,
     /// The drives whose damaged files it replaces.
     pub(super) repairs: Vec<DriveId>,
 }
@@ -80,7 +80,7 @@ impl JournalManager {
         let stale: Vec<DriveId> = self
             .segments
             .iter()
-            .filter(|(_, open_segment)| open_segment.used)
+            .filter(|(_, open_segment)| open_segment.has_records)
             .map(|(drive, _)| *drive)
             .collect();
         let counted = self.holders().len();
@@ -94,9 +94,9 @@ impl JournalManager {
         }
     }
 
-    /// Starts writing an image to `drives` in the background. `joining` says that they are not
+    /// Starts writing an image to `drives` in the background. `adds_holders` says that they are not
     /// holders yet.
-    fn image(&mut self, drives: Vec<DriveId>, speed: ImageSpeed, term: u64, joining: bool) {
+    fn image(&mut self, drives: Vec<DriveId>, speed: ImageSpeed, term: u64, adds_holders: bool) {
         let file_stores = drives
             .into_iter()
             .filter_map(|drive| self.file_store(drive))
@@ -110,13 +110,13 @@ impl JournalManager {
         };
         let snapshots = Arc::clone(&self.snapshots);
         let task = tokio::spawn(base::write(snapshots, info, file_stores, speed));
-        if !joining {
+        if !adds_holders {
             self.record_bytes = 0;
         }
         self.image_task = Some(ImageTask {
             task,
             begun_ms,
-            joining,
+            adds_holders,
             repairs: Vec::new(),
         });
     }
@@ -134,8 +134,12 @@ impl JournalManager {
                 return false;
             }
             Ok(Ok(Ok(done))) => done,
-            Ok(Ok(Err(error))) => return self.image_failed(&error.to_string(), image_task.joining),
-            Ok(Err(error)) => return self.image_failed(&error.to_string(), image_task.joining),
+            Ok(Ok(Err(error))) => {
+                return self.image_failed(&error.to_string(), image_task.adds_holders);
+            }
+            Ok(Err(error)) => {
+                return self.image_failed(&error.to_string(), image_task.adds_holders);
+            }
         };
         self.image_bytes = done.bytes;
         self.image_ms = Some(image_task.begun_ms);
@@ -144,8 +148,8 @@ impl JournalManager {
             let Some(open_segment) = self.segments.get_mut(drive) else {
                 continue;
             };
-            changed |= !open_segment.counts;
-            open_segment.counts = true;
+            changed |= !open_segment.has_image;
+            open_segment.has_image = true;
             self.failed.forget(*drive);
             // All records since the start of the image are in this segment.
             let keep = [done.name.clone(), open_segment.name.clone()];
@@ -161,8 +165,8 @@ impl JournalManager {
                 self.next_repair = Instant::now();
             }
         }
-        if image_task.joining {
-            for drive in self.without_image() {
+        if image_task.adds_holders {
+            for drive in self.joining_drives() {
                 self.fail(
                     drive,
                     &io::Error::other("writing a metadata image to it failed"),
@@ -178,30 +182,31 @@ impl JournalManager {
     /// start again later.
     pub(crate) fn abort_image(&mut self) {
         if self.image_task.take().is_some() {
-            self.segments.retain(|_, open_segment| open_segment.counts);
+            self.segments
+                .retain(|_, open_segment| open_segment.has_image);
             // The next segments of the joining drives need different file names, and so a new term.
             // The next maintenance begins one when it finds that no drive has the notice.
             self.notified_drives.clear();
         }
     }
 
-    fn without_image(&self) -> Vec<DriveId> {
+    fn joining_drives(&self) -> Vec<DriveId> {
         let without = self
             .segments
             .iter()
-            .filter(|(_, open_segment)| !open_segment.counts);
+            .filter(|(_, open_segment)| !open_segment.has_image);
         without.map(|(drive, _)| *drive).collect()
     }
 
     /// Drops the joining drives after their image has failed. Returns whether there were any. A new
     /// term must then give their next segments different names.
-    fn image_failed(&mut self, reason: &str, joining: bool) -> bool {
+    fn image_failed(&mut self, reason: &str, adds_holders: bool) -> bool {
         tracing::error!(reason, "can't create a metadata image");
         self.last_error = reason.to_owned();
-        if !joining {
+        if !adds_holders {
             return false;
         }
-        let without = self.without_image();
+        let without = self.joining_drives();
         for drive in &without {
             // Back off from this drive, or a caller that waits for holders would retry it forever.
             self.segments.remove(drive);

@@ -75,8 +75,8 @@ impl JournalManager {
     /// Whether `drive` may be a member and a holder.
     pub(super) fn is_eligible(&self, drive: DriveId) -> bool {
         let size = &self.config.size;
-        let is_expelled = size.draining.contains(&drive) && !self.quorums.has(drive);
-        !is_expelled && !size.removed.contains(&drive) && !self.lost.contains(&drive)
+        let has_left_quorum = size.draining.contains(&drive) && !self.quorums.has(drive);
+        !has_left_quorum && !size.removed.contains(&drive) && !self.lost.contains(&drive)
     }
 
     /// Returns the number of holders in a healthy journal.
@@ -110,8 +110,8 @@ impl JournalManager {
     /// Whether a process may begin its first term on the `writable` drives. Half of the members are
     /// enough only if the operator has chosen that half, by declaring another member lost.
     pub(super) fn check_start_quorum(&self, writable: &BTreeSet<DriveId>) -> Result<(), String> {
-        let is_chosen = self.lost.iter().any(|it| self.quorums.has(*it));
-        self.check_quorums(writable, &self.lost, !is_chosen)
+        let has_declared_loss = self.lost.iter().any(|it| self.quorums.has(*it));
+        self.check_quorums(writable, &self.lost, !has_declared_loss)
     }
 
     /// See [`crate::recovery::journal::JournalStatus::indispensable`].
@@ -148,13 +148,15 @@ impl JournalManager {
 
     /// Releases holders that are not eligible or not needed. Returns whether there were any.
     pub(super) fn release_surplus(&mut self) -> bool {
-        let mut kept: Vec<DriveId> = self.segments.keys().copied().collect();
-        kept.retain(|it| self.is_eligible(*it));
-        kept.sort_by_key(|it| self.config.size.draining.contains(it));
-        kept.truncate(self.holders_wanted());
-        let has_surplus = !kept.is_empty() && kept.len() < self.segments.len();
+        let mut retained_holders: Vec<DriveId> = self.segments.keys().copied().collect();
+        retained_holders.retain(|it| self.is_eligible(*it));
+        retained_holders.sort_by_key(|it| self.config.size.draining.contains(it));
+        retained_holders.truncate(self.holders_wanted());
+        let has_surplus =
+            !retained_holders.is_empty() && retained_holders.len() < self.segments.len();
         if has_surplus {
-            self.segments.retain(|drive, _| kept.contains(drive));
+            self.segments
+                .retain(|drive, _| retained_holders.contains(drive));
         }
         has_surplus
     }
@@ -194,11 +196,11 @@ impl JournalManager {
         // An operator may unplug a drained drive before removing it. So it leaves the quorum as
         // soon as it is no holder and a majority of the other members is online, which a restart
         // needs.
-        let mut lasting = members.clone();
-        lasting
+        let mut remaining_members = members.clone();
+        remaining_members
             .retain(|it| !self.config.size.draining.contains(it) || self.segments.contains_key(it));
-        if lasting.intersection(&online).count() * 2 > lasting.len() {
-            members = lasting;
+        if remaining_members.intersection(&online).count() * 2 > remaining_members.len() {
+            members = remaining_members;
         }
         let notified = members.intersection(&online).count();
         let wanted = self.config.size.quorum(members);
@@ -234,7 +236,7 @@ impl JournalManager {
         if self
             .segments
             .values()
-            .any(|open_segment| !open_segment.counts)
+            .any(|open_segment| !open_segment.has_image)
         {
             return Ok(false);
         }

@@ -183,7 +183,7 @@ impl JournalManager {
         self.checks = HolderChecks::new(self.config.check_every, holders.clone());
         self.open_segments(&holders).await;
         for open_segment in self.segments.values_mut() {
-            open_segment.counts = true;
+            open_segment.has_image = true;
         }
         while self.segments.len() < self.holders_wanted()
             && self.join(ImageSpeed::Full, self.term).await
@@ -270,7 +270,7 @@ impl JournalManager {
         let is_at_end = survey.end().is_some_and(|end| end.mark == mark);
         let drives = self.file_stores.iter().map(|file_store| file_store.drive());
         drives
-            .filter(|it| is_at_end && self.is_eligible(*it) && survey.has_all(*it, mark))
+            .filter(|it| is_at_end && self.is_eligible(*it) && survey.has_chain_to(*it, mark))
             .take(self.holders_wanted())
             .collect()
     }

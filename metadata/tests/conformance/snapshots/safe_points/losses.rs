@@ -41,7 +41,7 @@ impl Lab {
 
     /// Forgets the first region. The safe point then advances, and its earlier cuts are pruned.
     async fn lose_first_region(&self) {
-        self.other.0.keep_loss_points(&region()).await.unwrap();
+        self.other.0.save_loss_snapshots(&region()).await.unwrap();
         self.other.0.forget_region(region(), None).await.unwrap();
         for _ in 0..3 {
             self.advance().await;
@@ -271,7 +271,7 @@ fn a_second_loss_of_the_first_region_names_a_snapshot_and_ignores_the_earlier_on
                 lab.write("lock", step).await;
             }
             other.0.mark_forgotten(&region()).await.unwrap();
-            other.0.keep_loss_points(&region()).await.unwrap();
+            other.0.save_loss_snapshots(&region()).await.unwrap();
             other.0.forget_region(region(), None).await.unwrap();
             world.clock.advance_ms(2 * DAY_MS);
             if step == 2 {
@@ -299,7 +299,7 @@ fn a_snapshot_is_used_until_another_region_is_lost() {
         lab.lose_first_region().await;
         let is_used = async || survivor.loss_points().await.unwrap()[0].is_used;
         lab.world.clock.advance_ms(2 * DAY_MS);
-        survivor.keep_loss_points(&region()).await.unwrap();
+        survivor.save_loss_snapshots(&region()).await.unwrap();
         assert!(is_used().await, "a repetition is no new loss");
 
         // This loss creates no loss snapshot.
@@ -310,7 +310,7 @@ fn a_snapshot_is_used_until_another_region_is_lost() {
             "UPDATE placements SET region = 'south' WHERE region <> 'west'",
         )
         .await;
-        survivor.keep_loss_points(&south).await.unwrap();
+        survivor.save_loss_snapshots(&south).await.unwrap();
         assert_eq!(survivor.loss_points().await.unwrap().len(), 1);
         assert!(!is_used().await);
     });

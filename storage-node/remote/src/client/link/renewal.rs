@@ -5,7 +5,7 @@ use holdfast_macros::boxed;
 use holdfast_net::peers::CertificateStatus;
 use tokio::time::timeout;
 
-use super::{Link, POLL_TIMEOUT, Unreached};
+use super::{Link, NodeUnreachable, POLL_TIMEOUT};
 use crate::client::{Member, RemoteStore};
 
 impl RemoteStore {
@@ -20,7 +20,7 @@ impl RemoteStore {
     /// If the node does not respond, its certificate is revoked, or its release does not support
     /// renewal.
     #[boxed]
-    pub async fn certificate_chain(&self, node: &Member) -> Result<String, Unreached> {
+    pub async fn certificate_chain(&self, node: &Member) -> Result<String, NodeUnreachable> {
         let link = Link::new(node, &self.shared.peers.for_renewal());
         let read = timeout(POLL_TIMEOUT, link.read_json("certificate")).await;
         read.map_err(|_| link.timed_out(POLL_TIMEOUT))?
@@ -31,7 +31,7 @@ impl RemoteStore {
     /// # Errors
     /// If the node does not respond or refuses the chain.
     #[boxed]
-    pub async fn send_renewal(&self, node: &Member, chain: &str) -> Result<(), Unreached> {
+    pub async fn send_renewal(&self, node: &Member, chain: &str) -> Result<(), NodeUnreachable> {
         let link = Link::new(node, &self.shared.peers.for_renewal());
         let sent = timeout(POLL_TIMEOUT, link.post_json("certificate", &chain)).await;
         sent.map_err(|_| link.timed_out(POLL_TIMEOUT))?

@@ -26,7 +26,7 @@ async fn slips_are_kept_on_the_drives_of_nodes() {
     let folder = TempDir::new().unwrap();
     let node = Served::start("n1", folder.path(), "127.0.0.1:0").await;
     let store = joined(&[&node], ClusterId::generate()).await;
-    let file_stores = store.slips();
+    let file_stores = store.manifest_stores();
     assert_eq!(file_stores.len(), 2);
     let slip = vec![7; 5 << 20];
     let used = tokio::task::spawn_blocking(move || {

@@ -110,7 +110,7 @@ impl Log for SimLog {
         self.0.reply(fails, found).await
     }
 
-    async fn settle_letter(
+    async fn record_retry_outcome(
         &self,
         asked: DeadLetterRetry,
         end: RetryOutcome,

@@ -24,7 +24,7 @@ fn blob() -> BlobAudit {
         len: 1000,
         is_referenced: true,
         is_garbage: false,
-        is_denied: false,
+        has_aborted_outcome: false,
         is_elsewhere: false,
         is_lost: false,
         placements: vec![placement()],
@@ -38,7 +38,7 @@ fn held() -> Vec<ObservedFragment> {
         .map(|(index, drive)| ObservedFragment {
             index: FragmentIndex(index),
             drive,
-            state: FragmentState::Good,
+            state: FragmentState::Valid,
         })
         .collect()
 }
@@ -73,7 +73,7 @@ fn a_sound_blob_is_not_told_of() {
 fn fewer_than_k_whole_fragments_are_broken_and_fewer_than_n_are_thin() {
     let bad = [
         FragmentState::Missing,
-        FragmentState::Bad("block 3 is corrupt".to_owned()),
+        FragmentState::Damaged("block 3 is corrupt".to_owned()),
         FragmentState::Unreadable("the drive is unreachable".to_owned()),
     ];
     let mut held = held();
@@ -137,7 +137,7 @@ fn another_fragment_in_the_place_of_one_breaks_two_invariants() {
         generation: Generation(0),
         index: FragmentIndex(3),
     };
-    held[2].state = FragmentState::Another(other.clone());
+    held[2].state = FragmentState::WrongFragment(other.clone());
     let found = find_problems(&blob(), &held);
     assert_eq!(found.len(), 2);
     assert_eq!(found[0].invariant, Invariant::I8);
@@ -165,7 +165,7 @@ fn each_wrong_row_is_told_as_what_it_is() {
             "two fragments on one drive",
         ),
         (
-            |b| b.is_denied = true,
+            |b| b.has_aborted_outcome = true,
             Invariant::I5,
             "recorded as aborted, but its blob exists",
         ),

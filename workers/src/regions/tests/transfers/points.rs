@@ -2,7 +2,7 @@
 //! object) waits behind a backlog.
 
 use holdfast_metadata::model::Versioning;
-use holdfast_metadata::snapshots::{Arrival, Reach};
+use holdfast_metadata::snapshots::{Arrival, RegionAvailability};
 
 use super::*;
 
@@ -43,9 +43,9 @@ async fn backlog() -> (World, BucketId, Vec<BlobId>) {
         .set_versioning("films", Versioning::Enabled)
         .await
         .unwrap();
-    let reach = Reach {
+    let reach = RegionAvailability {
         regions: [region(EAST), west()].into(),
-        ..Reach::default()
+        ..RegionAvailability::default()
     };
     while !metadata.align_safe_points(&reach).await.unwrap() {}
     let bucket = begin_point(&world).await;
@@ -96,7 +96,7 @@ async fn the_point_comes_first_and_is_offered_last() {
     let (world, bucket, point) = backlog().await;
     let (metadata, blobs) = (&world.metadata, &world.blobs);
     let mut queue = queue::Queue::default();
-    queue.set_lists(metadata.copy_queues().await.unwrap());
+    queue.set_queues(metadata.copy_queues().await.unwrap());
     while queue.read(metadata, blobs, 0, |_| true).await.unwrap() {}
     assert_eq!(queue.backlogged_buckets(), [bucket].into());
     let awaited = metadata
