@@ -55,7 +55,8 @@ impl Metadata {
 
     /// Returns the requirements that are not met yet.
     ///
-    /// # Errors `Lost` if a requirement can never be met, because its bytes were lost with a
+    /// # Errors
+    /// `Lost` if a requirement can never be met, because its bytes were lost with a
     /// region.
     #[boxed]
     pub async fn unmet_requirements(

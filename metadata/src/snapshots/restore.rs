@@ -40,14 +40,15 @@ use crate::objects::publish::HistoryLimit;
 use crate::objects::versions::write;
 use crate::sql::{Statement, Tx, values};
 
-/// Numbers of undo log rows that one step examines, and that one counting step reads.
+/// Number of undo log rows that one step of a restore examines.
 const ROWS_AT_ONCE: usize = 50;
+/// Number of undo log rows that one step reads while it only counts them.
 const COUNTED_AT_ONCE: usize = 20_000;
 
 const MAX_SKIPPED_KEYS: usize = 100;
 
-/// The reason for skipping a key whose object was encrypted since. A restore only refers to the old
-/// bytes again, so it can't encrypt them.
+/// The reason for skipping a key whose object was encrypted since. A restore points the new version
+/// at the old bytes and does not rewrite them, so it can't encrypt them.
 const ENCRYPTED_SINCE: &str = "it was encrypted since, or got another key. Copy it from the snapshot with that \
                                encryption, or restore with --old-access";
 

@@ -164,7 +164,8 @@ pub(crate) async fn blobs_in_all_regions(
 
 /// Reads a slice from the columns that [`slices`] selects, as seen from `region`.
 ///
-/// # Errors `Lost` if its bytes were only in a region that was given up for good.
+/// # Errors
+/// `Lost` if its bytes were only in a region that was given up for good.
 pub(crate) async fn placed(
     tx: &mut Tx<'_>,
     row: &Row,

@@ -20,7 +20,8 @@ use crate::sql::{Tx, Value, values};
 
 /// Begins a re-encode of a bucket's objects whose keys begin with `prefix`.
 ///
-/// # Errors `NoSuchBucket`; `Exists` while the bucket has a running or paused re-encode.
+/// # Errors
+/// `NoSuchBucket`; `Exists` while the bucket has a running or paused re-encode.
 #[command]
 pub async fn start_reencode(
     tx: &mut Tx<'_>,

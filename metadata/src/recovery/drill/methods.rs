@@ -1,5 +1,6 @@
-//! Requests recovery drills and stores their results. A *drill* replays the journal on the drives
-//! and compares the result with the live database. See [`crate::recovery::drill`].
+//! Requests recovery drills and stores their results. A *drill* reads the journal from the drives,
+//! replays it, and compares the result with the live database.
+//! See [`crate::recovery::drill`].
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::recovery::drill::{DrillPass, DrillRecord};
 use crate::sql::{Row, Tx, values};
 
 impl Metadata {
-    /// The results in this region.
+    /// Returns the results of this region's drills.
     #[boxed]
     pub async fn drill_record(&self) -> Result<DrillRecord> {
         Ok(self
@@ -41,7 +42,8 @@ impl Metadata {
             .filter(|it| !it.is_empty()))
     }
 
-    /// Records a pass or the cause of a failure, and clears the `request` that was pending when the
+    /// Records a successful drill or the cause of its failure,
+    /// and clears the `request` that was pending when the
     /// drill began.
     ///
     /// After a failure, PostgreSQL's journal starts again with a new copy of all rows (a new

@@ -1,9 +1,9 @@
 //! Begins and settles (commits) batches of copies to a region. A batch is one transaction: one
 //! round trip locks and reads, and a second writes. Each statement covers the whole batch.
 //!
-//! To *begin* a copy gives the attempt an unused generation number, and reserves its drives by
+//! *Beginning* a copy gives the attempt an unused generation number, and reserves its drives by
 //! recording each fragment as a *stray*: a fragment that no placement lists, and that is deleted if
-//! the attempt fails. To *settle* it records the placement (the drives that hold the blob in the
+//! the attempt fails. *Settling* it records the placement (the drives that hold the blob in the
 //! region).
 //!
 //! Both steps lock the blob's row, as repair, sweep and re-encode do. Two attempts never share a

@@ -35,7 +35,8 @@ impl Metadata {
     /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns
     /// their numbers.
     ///
-    /// # Errors `LeaseLost`; `NotFound` if this handle does not run under a lease.
+    /// # Errors
+    /// `LeaseLost`; `NotFound` if this handle does not run under a lease.
     #[boxed]
     pub async fn post_tasks(&self, worker: &'static str, tasks: Vec<String>) -> Result<Vec<u64>> {
         self.run(PostTasks(self.task_owner(worker)?, tasks)).await
@@ -90,7 +91,8 @@ impl Metadata {
     /// Extends the claim of the task whose fence this handle has. Passing an `outcome` also marks
     /// the task as finished.
     ///
-    /// # Errors `LeaseLost` if the task was taken back; `NotFound` if this handle does not have a
+    /// # Errors
+    /// `LeaseLost` if the task was taken back; `NotFound` if this handle does not have a
     /// task's fence.
     #[boxed]
     pub async fn report_task(&self, outcome: Option<String>) -> Result<()> {
