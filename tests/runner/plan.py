@@ -84,7 +84,8 @@ def build(table: Table, selection: Selection, known: dict[str, Program], broken:
         installing = pool.submit(tools.provide, tools_of(table, early), required)
         programs.build(needed)
         if broken or (selection.tier != "release" and any(not part.without_binary for part, _ in early)):
-            programs.build_binary(with_mutants=any(program_of(it.test) == STORIES for it in broken))
+            with_mutants = any(program_of(it.test) == STORIES for it in broken)
+            programs.build_binary(with_mutants, is_optimised=selection.tier == "full" and not selection.scope)
         missing = installing.result()
     tests += [test for program in needed for test in program.tests()]
     check(table, tests, {test for program in needed for test in program.tests("--ignored")}, lists_all)

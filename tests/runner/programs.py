@@ -11,6 +11,8 @@ from . import ROOT, TARGET, RunError, cache
 
 # Like the paths in a `Program`, these are relative to the checkout or its copy.
 BINARY, MUTANT_BINARY = "target/debug/holdfast", "target/debug/holdfast-with-mutants"
+# The crates in which a server under test spends its time.
+DATA_PATH = ("erasure", "gateway", "identity", "metadata", "model", "net", "remote", "s3", "storage-node", "workers")
 
 
 @dataclass
@@ -69,12 +71,14 @@ def build(programs: list[Program]) -> None:
         program.executable = str(Path(executables[program.source]).relative_to(ROOT))
 
 
-def build_binary(with_mutants: bool) -> None:
+def build_binary(with_mutants: bool, is_optimised: bool) -> None:
+    """The optimised binary takes several minutes more to build, which only the long tiers gain back."""
+    options = [f"--config=profile.dev.package.holdfast-{crate}.opt-level=1" for crate in DATA_PATH if is_optimised]
     if with_mutants:
         # The feature changes only the root crate.
-        cargo("build", "--features=mutants")
+        cargo("build", "--features=mutants", *options)
         (ROOT / BINARY).replace(ROOT / MUTANT_BINARY)
-    cargo("build")
+    cargo("build", *options)
 
 
 def clippy() -> None:
