@@ -310,6 +310,10 @@ impl Setting {
 type Notes = BTreeMap<String, String>;
 
 impl Plan {
+    fn add_change<V>(&mut self, stage: Stage, description: String, request: ApiRequest<V>) {
+        self.changes.push(change(stage, description, request));
+    }
+
     /// Reports a manual change that is left in place.
     fn keep_manual_change(&mut self, what: String, reason: &str) {
         self.leave(what, format!("{reason} (override with --yes)"));
@@ -377,7 +381,7 @@ impl Plan {
             if self.needs_change(what, &setting, cluster, options) {
                 let label = setting.name().replace('_', " ");
                 let description = format!("set the {label} of {what}: {}", setting.wanted());
-                self.changes.push(change(stage, description, request));
+                self.add_change(stage, description, request);
             }
         }
     }

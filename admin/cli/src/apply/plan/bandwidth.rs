@@ -7,7 +7,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::regions::bandwidth::{BandwidthLimitView, SetBandwidthLimit};
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::{BandwidthEntry, ClusterFile};
 
 const NONE: &str = "no limit";
@@ -23,8 +23,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             };
             let request = api::SetBandwidthLimit::new(from, to).with(&limit);
             let description = format!("set the {what}: {}", setting.wanted());
-            plan.changes
-                .push(change(Stage::Policy, description, request));
+            plan.add_change(Stage::Policy, description, request);
         }
     }
     if options.prune {
@@ -45,8 +44,7 @@ fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut
         let [from, to, during] = key;
         let remove = api::RemoveBandwidthLimit::new(from, to).during(Some(during));
         let description = format!("remove the {what}");
-        plan.changes
-            .push(change(Stage::Prune, description, remove.request()));
+        plan.add_change(Stage::Prune, description, remove.request());
     }
 }
 

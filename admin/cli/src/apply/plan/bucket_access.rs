@@ -8,7 +8,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, digest};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
 const NONE: &str = "none";
@@ -43,8 +43,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         if !description.is_empty() {
             let description = format!("set the access to {what}: {}", description.join(", "));
             let request = api::ChangeBucketAccess::new(name).with(&request);
-            plan.changes
-                .push(change(Stage::BucketAccess, description, request));
+            plan.add_change(Stage::BucketAccess, description, request);
         }
     }
 }

@@ -6,7 +6,7 @@
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::ClusterFile;
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
@@ -16,8 +16,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
     if plan.needs_change("gateways", &setting, cluster, options) {
         let description = format!("set minio_compat of all gateways: {}", wanted.minio_compat);
         let request = api::SetGatewaySettings.with(wanted);
-        plan.changes
-            .push(change(Stage::Policy, description, request));
+        plan.add_change(Stage::Policy, description, request);
     }
 }
 

@@ -12,7 +12,7 @@
 use holdfast_admin_api::snapshots::history::HistorySettingsView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::{BucketEntry, ClusterFile};
 use crate::snapshots::settings::{exact, losses, replace, schedule};
 
@@ -130,8 +130,7 @@ fn update(
     if !description.is_empty() {
         let description = format!("set {what}: {}", description.join(", "));
         let request = replace(entry.name(), &now.settings, &new);
-        plan.changes
-            .push(change(Stage::BucketSetting, description, request));
+        plan.add_change(Stage::BucketSetting, description, request);
     }
 }
 

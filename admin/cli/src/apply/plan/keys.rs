@@ -9,7 +9,7 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::changes::{IamRequest, ImportedKey};
 
 use super::iam::{ABSENT, Item, PRESENT, compare, note_name};
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::{ClusterFile, HolderEntry, KeyEntry};
 
 /// IAM's limit on access keys per user.
@@ -61,8 +61,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         };
         for request in requests {
             let call = api::ChangeIam::new().account(user.account.as_ref());
-            plan.changes
-                .push(change(stage, request.to_string(), call.with(&request)));
+            plan.add_change(stage, request.to_string(), call.with(&request));
         }
     }
 }

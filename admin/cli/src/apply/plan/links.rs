@@ -7,7 +7,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::links::registry::{LinkFields, LinkView};
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, digest};
 use crate::apply::file::{ClusterFile, LinkEntry};
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
@@ -25,8 +25,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 plan.add_problem(what, "a new link needs `access_key`");
             } else {
                 let request = api::AddLink::new(name).with(&fields);
-                plan.changes
-                    .push(change(Stage::Link, format!("add {what}"), request));
+                plan.add_change(Stage::Link, format!("add {what}"), request);
             }
             continue;
         };
@@ -41,7 +40,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         } else if !names.is_empty() {
             let description = format!("update {what}: {}", names.join(", "));
             let request = api::UpdateLink::new(name).with(&select_fields(fields, &names));
-            plan.changes.push(change(Stage::Link, description, request));
+            plan.add_change(Stage::Link, description, request);
         }
     }
     if options.prune {
@@ -56,8 +55,7 @@ fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut
         }
         if options.override_manual || was_applied(cluster, name) {
             let request = api::RemoveLink::new(name).request();
-            plan.changes
-                .push(change(Stage::Prune, format!("remove link {name}"), request));
+            plan.add_change(Stage::Prune, format!("remove link {name}"), request);
         } else {
             plan.keep_manual_change(format!("link {name}"), "it was added by hand");
         }

@@ -110,8 +110,7 @@ fn set_classes(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan:
             };
             let description = format!("change the class of {what} from {now} to {class}");
             let request = api::SetDriveClass::new(&drive.id).with(&body);
-            plan.changes
-                .push(change(Stage::Drive, description, request));
+            plan.add_change(Stage::Drive, description, request);
         } else {
             let reason = format!("its class was set by hand to {now}, but the file says {class}");
             plan.keep_manual_change(what, &reason);
@@ -202,8 +201,7 @@ fn update_node(
         if options.override_manual {
             let request = api::UndrainDrive::new(&drive.id).request();
             let description = format!("stop draining {what}");
-            let undrain = change(Stage::Drive, description, request);
-            plan.changes.push(undrain);
+            plan.add_change(Stage::Drive, description, request);
         } else {
             plan.keep_manual_change(what, "it is being drained");
         }
@@ -259,8 +257,7 @@ fn add_drive(
     };
     let mut description = format!("add drive {path} on node {name}");
     description.extend(body.class.iter().map(|class| format!(" in class {class}")));
-    let add = change(Stage::Drive, description, api::AddDrive.with(&body));
-    plan.changes.push(add);
+    plan.add_change(Stage::Drive, description, api::AddDrive.with(&body));
 }
 
 /// Returns the drive at `path` on `node`. If there are several, prefers a drive that is not being
@@ -293,21 +290,14 @@ fn prune_node(node: &NodeView, cluster: &Cluster, options: PlanOptions, plan: &m
         return;
     }
     let mut node_drives = cluster.drives.iter().filter(|it| it.node == *name);
-    plan.changes.push(if node_drives.all(is_draining) {
+    if node_drives.all(is_draining) {
         let description = format!("remove node {name} once it is empty");
-        change(
-            Stage::Prune,
-            description,
-            api::RemoveNode::new(name).request(),
-        )
+        let request = api::RemoveNode::new(name).request();
+        plan.add_change(Stage::Prune, description, request);
     } else {
-        let description = format!("drain node {name}");
-        change(
-            Stage::Prune,
-            description,
-            api::DrainNode::new(name).request(),
-        )
-    });
+        let request = api::DrainNode::new(name).request();
+        plan.add_change(Stage::Prune, format!("drain node {name}"), request);
+    }
 }
 
 /// Drains and removes the drives that the entry omits. An entry without a list of drives stands for
@@ -321,20 +311,13 @@ fn prune_drives(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan
             plan.keep_manual_change(what, "it was added by hand");
             continue;
         }
-        plan.changes.push(if is_draining(drive) {
+        if is_draining(drive) {
             let description = format!("remove {what} once it is empty");
-            change(
-                Stage::Prune,
-                description,
-                api::RemoveDrive::new(&drive.id).request(),
-            )
+            let request = api::RemoveDrive::new(&drive.id).request();
+            plan.add_change(Stage::Prune, description, request);
         } else {
-            let description = format!("drain {what}");
-            change(
-                Stage::Prune,
-                description,
-                api::DrainDrive::new(&drive.id).request(),
-            )
-        });
+            let request = api::DrainDrive::new(&drive.id).request();
+            plan.add_change(Stage::Prune, format!("drain {what}"), request);
+        }
     }
 }

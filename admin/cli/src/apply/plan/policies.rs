@@ -271,9 +271,7 @@ fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut
             plan.keep_manual_change(what, "it was created by hand");
         } else {
             let request = api::DeleteStoragePolicy::new(name).request();
-            let description = format!("delete {what}");
-            let delete = change(Stage::Prune, description, request);
-            plan.changes.push(delete);
+            plan.add_change(Stage::Prune, format!("delete {what}"), request);
         }
     }
 }

@@ -14,7 +14,7 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::regions::{AddRegion, RegionView};
 use holdfast_types::Region;
 
-use super::{Cluster, Notes, Plan, PlanOptions, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Stage};
 use crate::apply::file::{ClusterFile, NodeEntry, PolicyEntry};
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
@@ -26,8 +26,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             plan.keep_manual_change(format!("region {name}"), "it was removed by hand");
         } else {
             let request = api::AddRegion.with(&AddRegion { name: name.into() });
-            let add = change(Stage::Region, format!("add region {name}"), request);
-            plan.changes.push(add);
+            plan.add_change(Stage::Region, format!("add region {name}"), request);
         }
     }
     if options.prune && !file.region.is_empty() {

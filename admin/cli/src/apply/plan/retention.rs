@@ -11,7 +11,7 @@ use holdfast_admin_api::buckets::retention::{
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::units::count;
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, digest};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
 /// Plans the retention settings. It must run after the buckets are planned, because it skips a
@@ -46,8 +46,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         if !description.is_empty() {
             let description = format!("set the retention of {what}: {}", description.join(", "));
             let request = api::ChangeBucketRetention::new(name).with(&request);
-            plan.changes
-                .push(change(Stage::BucketSetting, description, request));
+            plan.add_change(Stage::BucketSetting, description, request);
         }
     }
 }

@@ -8,7 +8,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::maintenance::workers::{SetPace, WorkersView};
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::{ClusterFile, WorkerEntry};
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
@@ -29,8 +29,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             };
             let request = api::SetWorkerPace::new(name).with(&pace);
             let description = format!("set the pace of {what}: {percent} %");
-            plan.changes
-                .push(change(Stage::Policy, description, request));
+            plan.add_change(Stage::Policy, description, request);
         }
     }
 }

@@ -18,7 +18,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::changes::IamRequest;
 
-use super::{Cluster, ClusterFile, Notes, Plan, PlanOptions, Stage, change, describe, note_name};
+use super::{Cluster, ClusterFile, Notes, Plan, PlanOptions, Stage, describe, note_name};
 
 /// Returns whether `--prune` can delete the entity that `note` refers to.
 pub(super) fn is_prunable(note: &str) -> bool {
@@ -113,7 +113,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         let in_account = account.map(|it| format!(" in account {it}"));
         let description = format!("{request}{}", in_account.unwrap_or_default());
         let call = api::ChangeIam::new().account(account).with(&request);
-        plan.changes.push(change(Stage::Prune, description, call));
+        plan.add_change(Stage::Prune, description, call);
     }
 }
 
