@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use comfy_table::{Table, presets};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::settings::https::{HttpsServerView, HttpsView, NewCertificate};
@@ -14,6 +13,7 @@ use holdfast_net::server::{TlsFiles, TlsPair};
 use super::Admin;
 use super::client::Connection;
 use crate::text::dates;
+use crate::text::show::headed;
 
 #[derive(Debug, Subcommand)]
 pub enum HttpsCommand {
@@ -132,11 +132,8 @@ fn table(view: &HttpsView) -> String {
             it.names.join(", "),
         ]
     });
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table
-        .set_header(vec!["SERVER", "SHA-256", "EXPIRES", "NAMES"])
-        .add_rows(rows);
+    let mut table = headed(&["SERVER", "SHA-256", "EXPIRES", "NAMES"]);
+    table.add_rows(rows);
     table.trim_fmt() + "\n"
 }
 

@@ -70,6 +70,18 @@ impl Admin {
         self.client.call(request).await?.json()
     }
 
+    /// Like [`Self::fetch`], but returns `None` if the access key may not send the request.
+    async fn fetch_if_allowed<V: DeserializeOwned>(
+        &self,
+        request: impl Into<ApiRequest<V>>,
+    ) -> anyhow::Result<Option<V>> {
+        let response = self.client.send(request).await?;
+        if response.is_forbidden() {
+            return Ok(None);
+        }
+        response.error_for_status()?.json().map(Some)
+    }
+
     fn print<V>(
         &self,
         response: &ApiResponse<V>,
@@ -127,6 +139,15 @@ impl Admin {
         Ok(())
     }
 
+    /// Prints the result of a command that took several requests, in the form of a server's response.
+    fn print_done(&self, message: String) -> anyhow::Result<()> {
+        let view = DoneView {
+            done: message,
+            warnings: Vec::new(),
+        };
+        self.print_value(&view, done)
+    }
+
     async fn create_key(&self, args: KeyCreateArgs) -> anyhow::Result<()> {
         let is_secret_from_file = args.pair.secret_key_file.is_some();
         let rights = match args.s3_only || args.read_only || !args.bucket.is_empty() {
@@ -161,18 +182,13 @@ impl Admin {
 
     async fn retire_master_key(&self, id: &str, lost: bool) -> anyhow::Result<()> {
         let retire = api::RetireMasterKey::new(id).lost(lost.then_some("accept"));
-        let response = self.client.call(retire.request()).await?;
-        self.print(&response, |retired: &DeletedView| {
-            format!("retired master key {}\n", retired.deleted)
-        })
+        let describe = |it: &DeletedView| format!("retired master key {}\n", it.deleted);
+        self.show(retire, describe).await
     }
 
     async fn delete_key(&self, access_key: &str) -> anyhow::Result<()> {
-        let delete = api::DeleteKey::new(access_key);
-        let response = self.client.call(delete.request()).await?;
-        self.print(&response, |deleted: &DeletedView| {
-            format!("removed access key {}\n", deleted.deleted)
-        })
+        let describe = |it: &DeletedView| format!("removed access key {}\n", it.deleted);
+        self.show(api::DeleteKey::new(access_key), describe).await
     }
 }
 

@@ -76,11 +76,7 @@ impl Admin {
                 tokio::time::sleep(POLL_EVERY).await;
             }
             trace.cursor = Some(page.cursor);
-            page = self
-                .poll(|| trace.request())
-                .await?
-                .error_for_status()?
-                .json()?;
+            page = self.poll_view(|| trace.request()).await?;
         }
     }
 }

@@ -115,11 +115,8 @@ impl Admin {
                 self.change_letters(request, "discarded").await
             }
             WebhookCommand::Delete(WebhookName { name }) => {
-                let request = api::DeleteWebhook::new(name).request();
-                let response = self.client.call(request).await?;
-                self.print(&response, |view: &DeletedView| {
-                    format!("removed {}\n", view.deleted)
-                })
+                let describe = |it: &DeletedView| format!("removed {}\n", it.deleted);
+                self.show(api::DeleteWebhook::new(name), describe).await
             }
         }
     }

@@ -144,11 +144,11 @@ impl Admin {
         let name = &bucket.name;
         let mode = self.fetch(api::GetBucketReadMode::new(name)).await?.mode;
         let access = self.fetch(api::GetBucketAccess::new(name)).await?;
-        let retention = self.client.send(api::GetBucketRetention::new(name)).await?;
+        let retention = self.fetch_if_allowed(api::GetBucketRetention::new(name));
         // The export must still work if the access key lacks this action.
-        let (retention, gap) = match retention.is_forbidden() {
-            true => (RetentionView::default(), Some(NO_RETENTION)),
-            false => (retention.error_for_status()?.json()?, None),
+        let (retention, gap) = match retention.await? {
+            Some(retention) => (retention, None),
+            None => (RetentionView::default(), Some(NO_RETENTION)),
         };
         // If some rules can't be exported, export none: applying a partial list would remove the
         // other rules.

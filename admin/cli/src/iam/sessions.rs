@@ -47,36 +47,24 @@ impl Admin {
         command: SessionCommand,
     ) -> anyhow::Result<()> {
         match command {
-            SessionCommand::List(Selector {
-                access_key,
-                role,
-                subject,
-            }) => {
+            SessionCommand::List(selector) => {
                 let list = api::ListSessions::new()
                     .account(account)
-                    .access_key(access_key)
-                    .role(role)
-                    .subject(subject);
+                    .access_key(selector.access_key)
+                    .role(selector.role)
+                    .subject(selector.subject);
                 let page = |after| list.clone().after(after).request();
                 let sessions = self.all_pages(page, |it| (it.sessions, it.next)).await?;
                 let next = None;
                 self.print_value(&SessionsView { sessions, next }, table)
             }
-            SessionCommand::Revoke {
-                selector:
-                    Selector {
-                        access_key,
-                        role,
-                        subject,
-                    },
-                all,
-            } => {
+            SessionCommand::Revoke { selector, all } => {
                 let request = api::RevokeSessions::new()
                     .account(account)
                     .with(&RevokeRequest {
-                        access_key,
-                        role,
-                        subject,
+                        access_key: selector.access_key,
+                        role: selector.role,
+                        subject: selector.subject,
                         all,
                     });
                 self.show(request, |it| {

@@ -13,18 +13,17 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::links::imports::{ImportOrder, ImportView, ImportsView, LateWritesRequest};
 use holdfast_admin_api::units::{bytes, count, duration};
 use holdfast_model::links::ImportPhase;
 use holdfast_runtime::read_text;
 
 use super::Buckets;
+use crate::Admin;
 use crate::link::problem_lines;
 use crate::snapshots::text::printable;
 use crate::text::progress::{Position, Progress};
 use crate::text::show::headed;
-use crate::{Admin, done};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Maximum total length of the object keys in one request. Even with JSON escapes they stay below
@@ -35,11 +34,7 @@ const LATE_WRITES_SHOWN: usize = 50;
 impl Admin {
     /// Returns the imports of `buckets`, or all imports if `buckets` is empty.
     pub(super) async fn imports_of(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
-        let mut view = self
-            .poll(|| api::ListImports.request())
-            .await?
-            .error_for_status()?
-            .json()?;
+        let mut view = self.poll_view(|| api::ListImports.request()).await?;
         view.imports
             .retain(|it| buckets.is_empty() || buckets.contains(&it.bucket));
         Ok(view)
@@ -200,13 +195,8 @@ impl Admin {
             }
         }
         self.order_imports(&buckets, ImportOrder::Stop).await?;
-        self.print_value(
-            &DoneView {
-                done: format!("no longer importing or mirroring {}", buckets.join(", ")),
-                warnings: Vec::new(),
-            },
-            done,
-        )
+        let names = buckets.join(", ");
+        self.print_done(format!("no longer importing or mirroring {names}"))
     }
 
     /// Reports the objects that clients wrote directly to the source after the import finished, and
@@ -218,11 +208,9 @@ impl Admin {
         let (mut first_found, mut late_count, mut checked, mut after) = (Vec::new(), 0, 0, None);
         loop {
             let request = api::FindLateWrites::new(bucket).with(&LateWritesRequest { after });
-            let response = self.client.send(request).await?;
-            if response.is_forbidden() {
+            let Some(page) = self.fetch_if_allowed(request).await? else {
                 return Ok(());
-            }
-            let page = response.error_for_status()?.json()?;
+            };
             if let Some(cause) = page.unreachable {
                 eprintln!(
                     "warning: can't check whether clients still write to the source of {bucket}: {cause}"
@@ -284,12 +272,8 @@ impl Admin {
         let (progress, mut max_pending) = (Progress::start(self.json, "mirroring"), 0);
         let mut has_compared = false;
         loop {
-            let routes = self
-                .poll(|| api::GetLinkStatus::new().request())
-                .await?
-                .error_for_status()?
-                .json()?
-                .routes;
+            let request = || api::GetLinkStatus::new().request();
+            let routes = self.poll_view(request).await?.routes;
             let mut pending = 0;
             for name in &buckets {
                 let Some(mirror) = routes.iter().find(|it| it.is_mirror && it.bucket == *name)
@@ -335,13 +319,7 @@ impl Admin {
             "the source has received all writes to {}: point all clients at it now. Buckets that were created here were not sent",
             buckets.join(", ")
         );
-        self.print_value(
-            &DoneView {
-                done: text,
-                warnings: Vec::new(),
-            },
-            done,
-        )
+        self.print_done(text)
     }
 
     /// Sends `order` to the import of each bucket, and waits until none of them is running.

@@ -79,17 +79,13 @@ impl Admin {
         };
         let (mut differences, mut after) = (Vec::new(), None::<String>);
         loop {
-            let response = self
-                .client
-                .send(api::ListLinkDifferences::new(bucket).after(after))
-                .await?;
-            if response.is_forbidden() {
+            let request = api::ListLinkDifferences::new(bucket).after(after);
+            let Some(page) = self.fetch_if_allowed(request).await? else {
                 eprintln!(
                     "warning: conflicts are not shown: that needs the right admin:ListLinkDifferences"
                 );
                 return self.print_value(&replicas, replica_table);
-            }
-            let page = response.error_for_status()?.json()?;
+            };
             differences.extend(page.differences);
             after = page.next;
             if after.is_none() {
@@ -143,14 +139,10 @@ impl Admin {
     ) -> anyhow::Result<Option<bool>> {
         let mut after = None::<String>;
         loop {
-            let response = self
-                .client
-                .send(api::ListLinkDifferences::new(bucket).after(after))
-                .await?;
-            if response.is_forbidden() {
+            let request = api::ListLinkDifferences::new(bucket).after(after);
+            let Some(page) = self.fetch_if_allowed(request).await? else {
                 return Ok(None);
-            }
-            let page = response.error_for_status()?.json()?;
+            };
             let is_found = page
                 .differences
                 .iter()

@@ -95,12 +95,10 @@ impl Admin {
             RestorePointCommand::Extend { name, keep_days } => {
                 let request =
                     api::ExtendRestorePoint::new(name).with(&ExtendRestorePoint { keep_days });
-                self.print(
-                    &self.client.call(request).await?,
-                    |point: &RestorePointView| {
-                        format!("{} is kept until {}\n", point.name, kept_until(point))
-                    },
-                )
+                self.show(request, |point| {
+                    format!("{} is kept until {}\n", point.name, kept_until(point))
+                })
+                .await
             }
             RestorePointCommand::Release { name } => {
                 self.show(api::ReleaseRestorePoint::new(name), done).await
@@ -164,11 +162,8 @@ impl Admin {
              refers to but the drives lack. Fragments that are unknown to the restored metadata \
              belong to newer or deleted objects, and are deleted some time after `--confirm`."
         );
-        let response = self.client.send(api::ListRestorePoints.request()).await?;
-        let points = match response.is_forbidden() {
-            true => Vec::new(),
-            false => response.error_for_status()?.json()?.restore_points,
-        };
+        let view = self.fetch_if_allowed(api::ListRestorePoints).await?;
+        let points = view.map(|it| it.restore_points).unwrap_or_default();
         for point in points.iter().filter(|it| it.expires_ms.is_none()) {
             eprintln!(
                 "! {}: the drives hold a state of {} that this database lacks. `recover-backup --point {name}` recovers it, and \

@@ -148,11 +148,7 @@ impl Admin {
                 (false, false) => break,
             }
             list.after = Some(page.next);
-            page = self
-                .poll(|| list.request())
-                .await?
-                .error_for_status()?
-                .json()?;
+            page = self.poll_view(|| list.request()).await?;
         }
         out(&match self.json {
             true => json.end(&json!({"next": page.next, "has_more": false})),

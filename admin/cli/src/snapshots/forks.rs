@@ -169,13 +169,7 @@ impl Admin {
             progress.set(Position::new(job.step, fork.objects_done, job.total));
         }
         progress.stop();
-        self.print_value(
-            &DoneView {
-                done: job.result,
-                warnings: Vec::new(),
-            },
-            done,
-        )
+        self.print_done(job.result)
     }
 }
 

@@ -94,6 +94,14 @@ impl Admin {
             tokio::time::sleep(REDRAW_EVERY).await;
         }
     }
+
+    /// Like [`Self::poll`], and parses the response.
+    pub(super) async fn poll_view<V: DeserializeOwned>(
+        &self,
+        request: impl Fn() -> ApiRequest<V>,
+    ) -> anyhow::Result<V> {
+        self.poll(request).await?.error_for_status()?.json()
+    }
 }
 
 /// Flattened into a command whose `--region` names a destination. An argument with the id of the global `--region`

@@ -169,8 +169,8 @@ impl Admin {
                 progress.set(Position::new("restoring", restore.changes_done, total));
             }
             tokio::time::sleep(POLL_EVERY).await;
-            let newest = self.poll(|| api::GetRestore::new(&bucket).request());
-            restore = newest.await?.error_for_status()?.json()?;
+            let request = || api::GetRestore::new(&bucket).request();
+            restore = self.poll_view(request).await?;
             if restore.undo_snapshot != undo {
                 bail!(
                     "the restore has ended and another has started, so its result is unknown. Snapshot {undo} has \

@@ -309,11 +309,9 @@ impl Admin {
                 self.show(request, policy).await
             }
             PolicyCommand::Delete(args) => {
-                let request = api::DeleteStoragePolicy::new(args.name).request();
-                self.print(
-                    &self.client.call(request).await?,
-                    |deleted: &DeletedView| format!("deleted policy {}\n", deleted.deleted),
-                )
+                let request = api::DeleteStoragePolicy::new(args.name);
+                let describe = |it: &DeletedView| format!("deleted policy {}\n", it.deleted);
+                self.show(request, describe).await
             }
             PolicyCommand::Check(args) => self.check_policies(&args).await,
         }

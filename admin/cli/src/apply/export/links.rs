@@ -2,7 +2,7 @@
 //! registered with its address and a key.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView, LinksView};
+use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView};
 
 use super::document::{Document, Entry, size};
 use crate::Admin;
@@ -10,14 +10,12 @@ use crate::Admin;
 impl Admin {
     /// Exports the links. If the access key may not list them, only warns.
     pub(super) async fn export_links(&self, file: &mut Document) -> anyhow::Result<()> {
-        let response = self.client.send(api::ListLinks).await?;
-        if response.is_forbidden() {
+        let Some(view) = self.fetch_if_allowed(api::ListLinks).await? else {
             eprintln!("warning: the export has no links, because this key lacks admin:ListLinks");
-        } else {
-            let view: LinksView = response.error_for_status()?.json()?;
-            for link in view.links {
-                file.push(entry(link)?);
-            }
+            return Ok(());
+        };
+        for link in view.links {
+            file.push(entry(link)?);
         }
         Ok(())
     }
