@@ -18,7 +18,7 @@ use holdfast_metadata::cluster::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::cluster::queues::OldestTransaction;
 use holdfast_metadata::cluster::{
-    AuditFailure, HttpsReport, ProcessHeartbeat, ProviderFailure, SlowDatabase,
+    AuditFailure, ClusterProcess, HttpsReport, ProcessHeartbeat, ProviderFailure, SlowDatabase,
 };
 use holdfast_metadata::objects::protection::Underprotected;
 use holdfast_metadata::recovery::backup::Backup;
@@ -344,6 +344,17 @@ impl Facts {
 
     pub(super) fn is_journal_stopped(&self) -> bool {
         (self.journal.as_ref()).is_some_and(|it| it.state == JournalState::Stopped)
+    }
+
+    /// Returns the last heartbeat of each process, or none if the metadata could not be read.
+    pub(crate) fn heartbeats(&self) -> &[ProcessHeartbeat] {
+        self.records.as_ref().map_or(&[], |it| &it.processes)
+    }
+
+    /// Returns the processes whose heartbeat is so recent that they may still serve.
+    pub(super) fn running_processes(&self) -> impl Iterator<Item = &ClusterProcess> {
+        let running = self.heartbeats().iter().filter(|it| it.may_serve());
+        running.map(|it| &it.process)
     }
 
     pub(crate) fn availability(&self) -> Option<&Availability> {

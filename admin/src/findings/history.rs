@@ -20,6 +20,7 @@ use holdfast_types::Region;
 use parking_lot::Mutex;
 
 use super::facts::Facts;
+use super::maintenance::worker_subject;
 use super::safe_points::{self, SafePointFacts};
 use super::text::format_names;
 use crate::snapshots;
@@ -270,10 +271,7 @@ fn late_cuts(history: &HistoryFacts) -> Option<Finding> {
         "Scheduled snapshots are not taken, and a history window shows an older state for this period.",
         "`holdfast admin worker list` shows whether the worker is paused or failing.",
     );
-    Some(finding.about(Subject {
-        worker: Some("history-cuts".to_owned()),
-        ..Subject::default()
-    }))
+    Some(finding.about(worker_subject("history-cuts")))
 }
 
 fn late_copies(history: &HistoryFacts, region: &Region) -> Option<Finding> {

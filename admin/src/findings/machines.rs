@@ -22,9 +22,7 @@ impl Facts {
             return host_in_name(process).to_owned();
         };
         let machine = self.machine_of_row(row);
-        let rows = self.records.iter().flat_map(|it| &it.processes);
-        let mut others = rows.filter(|it| it.may_serve()).map(|it| &it.process);
-        let has_neighbour = others.any(|it| {
+        let has_neighbour = self.running_processes().any(|it| {
             it.role == row.role
                 && it.admin_address != row.admin_address
                 && self.machine_of_row(it) == machine
@@ -56,9 +54,8 @@ impl Facts {
     }
 
     fn rows_of<'f>(&'f self, process: &'f str) -> impl Iterator<Item = &'f ClusterProcess> {
-        let rows = self.records.iter().flat_map(|it| &it.processes);
-        rows.map(|it| &it.process)
-            .filter(move |it| it.name == process)
+        let rows = self.heartbeats().iter().map(|it| &it.process);
+        rows.filter(move |it| it.name == process)
     }
 
     pub(super) fn machine_of_row<'f>(&'f self, row: &'f ClusterProcess) -> &'f str {

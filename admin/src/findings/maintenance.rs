@@ -99,7 +99,7 @@ fn workers(facts: &Facts) -> impl Iterator<Item = &WorkerView> {
     facts.background.iter().flat_map(|it| &it.workers)
 }
 
-fn worker_subject(name: &str) -> Subject {
+pub(super) fn worker_subject(name: &str) -> Subject {
     Subject {
         worker: Some(name.to_owned()),
         ..Subject::default()

@@ -184,13 +184,7 @@ fn drives(facts: &Facts) -> Vec<Finding> {
     }
     let groups = groups.into_iter().map(|((problem, _), mut drives)| {
         // The next step names the first drive. Sort those that are already being replaced last.
-        let is_replaced = |it: &Drive| {
-            facts
-                .records
-                .iter()
-                .any(|rows| rows.draining.contains(&it.id))
-        };
-        drives.sort_by_key(|drive| (is_replaced(drive), &drive.path));
+        drives.sort_by_key(|drive| (is_draining(facts, drive), &drive.path));
         drive_group(facts, problem, &drives)
     });
     groups.collect()
@@ -252,13 +246,7 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
          `holdfast admin drive add PATH{node_option}`.{path_rule}"
     );
     let offline = |first_step: &str| {
-        let is_draining = |it: &&Drive| {
-            facts
-                .records
-                .iter()
-                .any(|rows| rows.draining.contains(&it.id))
-        };
-        let (repair, next_step) = match drives.iter().all(is_draining) {
+        let (repair, next_step) = match drives.iter().all(|it| is_draining(facts, it)) {
             true => (
                 String::new(),
                 "Its data is being rebuilt on other drives. `holdfast admin drive list` shows the progress."
@@ -327,12 +315,23 @@ fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Findi
             ),
         ),
     };
-    finding.about(Subject {
-        zone: Some(first.zone.clone()),
-        nodes: vec![first.node.clone()],
+    finding.about(drives_subject(first, folders))
+}
+
+/// Returns the subject for `folders` on the node that has `drive`.
+fn drives_subject(drive: &Drive, folders: Vec<String>) -> Subject {
+    Subject {
+        zone: Some(drive.zone.clone()),
+        nodes: vec![drive.node.clone()],
         folders,
-        ..Subject::region(&first.region)
-    })
+        ..Subject::region(&drive.region)
+    }
+}
+
+/// Returns whether the metadata records the drive as draining, which an offline drive's state does not show.
+fn is_draining(facts: &Facts, drive: &Drive) -> bool {
+    let mut records = facts.records.iter();
+    records.any(|it| it.draining.contains(&drive.id))
 }
 
 /// Returns a sentence, with a leading space, on when repair starts. It is empty if this process

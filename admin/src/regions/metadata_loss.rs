@@ -17,7 +17,7 @@ use holdfast_types::Region;
 
 use crate::http::error::AdminError;
 use crate::state::Admin;
-use crate::status::cluster::database_status;
+use crate::status::cluster::server_statuses;
 use crate::status::sampled::QUERY_TIMEOUT;
 
 /// The most that the journal may lag by design. Reports use at least this value: an idle store's
@@ -78,7 +78,7 @@ impl MetadataCopies {
             ),
             Some(probe) => format!(
                 "the zones and machines of the database's servers ({}) are unknown. {}",
-                names(&statuses(probe)),
+                names(&server_statuses(probe)),
                 age_ms.map_or_else(
                     || "The drives hold no complete journal of it".to_owned(),
                     |ms| format!(
@@ -143,7 +143,7 @@ impl MetadataCopies {
                 format!("the database may be lost with region {lost}: {cause}"),
             )
         };
-        let mut servers = statuses(probe);
+        let mut servers = server_statuses(probe);
         if servers.iter().any(|it| it.region.is_none()) {
             return unknown("its location is unknown, because `[metadata] servers` is not set");
         }
@@ -207,14 +207,6 @@ impl MetadataCopies {
             ),
         }
     }
-}
-
-fn statuses(probe: &DatabaseProbe) -> Vec<DatabaseStatus> {
-    probe
-        .servers
-        .iter()
-        .map(|it| database_status(it, probe))
-        .collect()
 }
 
 /// Returns whether the servers are known to be in several regions.

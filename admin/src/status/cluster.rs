@@ -44,7 +44,7 @@ impl Facts {
 
     /// Returns one entry per process. A process with two roles has two rows, which are merged.
     pub(crate) fn process_statuses(&self) -> Vec<ProcessStatus> {
-        let rows = self.records.as_ref().map_or(&[][..], |it| &it.processes);
+        let rows = self.heartbeats();
         let mut all: Vec<ProcessStatus> = Vec::new();
         for row in without_replaced(rows) {
             let status_of_row = process_status(row, &self.first_region);
@@ -72,7 +72,7 @@ impl Facts {
 
     /// Returns the last heartbeats of the running processes, one for each role.
     pub(crate) fn online_processes(&self) -> Vec<&ClusterProcess> {
-        let rows = || self.records.iter().flat_map(|it| &it.processes);
+        let rows = || self.heartbeats().iter();
         rows()
             .filter(|row| row.seen_ms_ago <= HEARTBEAT_LIMIT_MS)
             .filter(|row| !rows().any(|new| replaces(new, row)))
@@ -81,12 +81,13 @@ impl Facts {
     }
 
     pub(crate) fn database_statuses(&self) -> Vec<DatabaseStatus> {
-        let statuses = |probe: &DatabaseProbe| {
-            let servers = probe.servers.iter();
-            servers.map(|it| database_status(it, probe)).collect()
-        };
-        self.database.as_ref().map_or_else(Vec::new, statuses)
+        self.database.iter().flat_map(server_statuses).collect()
     }
+}
+
+pub(crate) fn server_statuses(probe: &DatabaseProbe) -> Vec<DatabaseStatus> {
+    let servers = probe.servers.iter();
+    servers.map(|it| database_status(it, probe)).collect()
 }
 
 fn process_status(row: &ProcessHeartbeat, first_region: &Region) -> ProcessStatus {

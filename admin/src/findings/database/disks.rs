@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use holdfast_admin_api::findings::Severity::Warning;
-use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_admin_api::units::bytes;
 use holdfast_metadata::DatabaseProbe;
 
+use super::server_subject;
 use crate::findings::facts::Facts;
 
 /// Free space below which a disk counts as full, as in `disk.py`.
@@ -67,8 +68,5 @@ fn finding(name: &str, disk: &Disk) -> Finding {
              /var/lib/holdfast-database. Delete nothing in the database's folder. Its services recover by themselves."
         ),
     );
-    finding.about(Subject {
-        server: Some(name.to_owned()),
-        ..Subject::default()
-    })
+    finding.about(server_subject(name, None))
 }

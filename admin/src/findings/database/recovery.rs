@@ -26,11 +26,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     // A region that is offline or has no worker has a finding of its own.
     let is_expected = |journal: &&RegionJournal| {
         let region = &journal.region;
-        let mut running = records
-            .processes
-            .iter()
-            .filter(|it| it.may_serve())
-            .map(|it| &it.process);
+        let mut running = facts.running_processes();
         let has_worker =
             running.any(|it| it.role == ProcessRole::Worker && it.region.as_ref() == Some(region));
         (has_worker || !facts.is_cluster)

@@ -12,10 +12,7 @@ use crate::findings::facts::Facts;
 use crate::status::outcomes::clocks::{MAX_SIGNATURE_SKEW_MS, Skew, skews};
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
-    let all = facts
-        .records
-        .iter()
-        .flat_map(|it| skews(&it.processes, facts.now_ms));
+    let all = skews(facts.heartbeats(), facts.now_ms).into_iter();
     all.map(|it| finding(facts, &it)).collect()
 }
 

@@ -31,8 +31,8 @@ pub(crate) fn is_running_but_unreachable(facts: &Facts, node: &str) -> bool {
     /// Maximum age of a heartbeat. A process reports being cut off only after a longer time than
     /// this, so a heartbeat that reached the node can't date from before the node's failure.
     const RECENT_MS: u64 = 10_000;
-    let rows = facts.records.iter().flat_map(|it| &it.processes);
-    let rows = rows.filter(|it| it.seen_ms_ago <= RECENT_MS);
+    let heartbeats = facts.heartbeats();
+    let rows = heartbeats.iter().filter(|it| it.seen_ms_ago <= RECENT_MS);
     let recent = || rows.clone().map(|it| &it.process);
     let is_among = |nodes: &[String]| nodes.iter().any(|it| it == node);
     recent().any(|it| match is_among(&it.reaches) {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use holdfast_admin_api::findings::Severity::{self, Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::duration;
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
+use holdfast_metadata::cluster::ProcessRole;
 use holdfast_net::peers::CertificateStatus;
 use holdfast_remote::RemoteStore;
 
@@ -109,7 +109,8 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
 
 /// Returns the validity of each certificate by its holder, such as `node/n1`.
 fn certificates(facts: &Facts, own: &CertificateStatus) -> BTreeMap<String, Validity> {
-    let reports = running(facts).filter_map(|it| it.storage.certificate.as_ref());
+    let running = facts.running_processes();
+    let reports = running.filter_map(|it| it.storage.certificate.as_ref());
     let reported = reports.map(|it| {
         (
             it.peer.clone(),
@@ -157,8 +158,9 @@ fn expiring_certificate(
 
 fn no_renewer(facts: &Facts, own: &CertificateStatus) -> Option<Finding> {
     // A cluster without a worker has another finding.
-    let has_worker = running(facts).any(|it| it.role == ProcessRole::Worker);
-    let mut reports = running(facts).filter_map(|it| it.storage.certificate.as_ref());
+    let running = || facts.running_processes();
+    let has_worker = running().any(|it| it.role == ProcessRole::Worker);
+    let mut reports = running().filter_map(|it| it.storage.certificate.as_ref());
     let has_renewer = own.has_renewer || reports.any(|it| it.has_renewer);
     (own.is_renewable && has_worker && !has_renewer).then(|| {
         Finding::new(
@@ -171,11 +173,6 @@ fn no_renewer(facts: &Facts, own: &CertificateStatus) -> Option<Finding> {
             ),
         )
     })
-}
-
-fn running(facts: &Facts) -> impl Iterator<Item = &ClusterProcess> {
-    let seen = facts.records.iter().flat_map(|it| &it.processes);
-    seen.filter(|it| it.may_serve()).map(|it| &it.process)
 }
 
 const FOLDER_HINT: &str =

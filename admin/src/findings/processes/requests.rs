@@ -201,7 +201,7 @@ fn next_step(facts: &Facts, failure: &RequestFailure, places: &str, others_work:
 
 /// Counts the reporters that are gateways. Returns 0 without the database.
 fn count_gateways(facts: &Facts, reporters: &[Reporter<'_>]) -> usize {
-    let rows = facts.records.iter().flat_map(|it| &it.processes);
+    let rows = facts.heartbeats().iter();
     let gateways = rows.filter(|it| it.process.role == ProcessRole::Gateway);
     let gateways = BTreeSet::from_iter(gateways.map(|it| it.process.name.as_str()));
     reporters

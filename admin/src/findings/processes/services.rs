@@ -10,6 +10,7 @@ use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_metadata::cluster::{AuditFailure, ClusterProcess};
 
+use crate::findings::database::server_subject;
 use crate::findings::facts::Facts;
 use crate::findings::text::{format_names, quoted};
 
@@ -105,10 +106,7 @@ fn slow_database(facts: &Facts) -> Option<Finding> {
         "Writes are slow, and get SlowDown under load.",
         "Check the disk and the load of that server and of its synchronous standbys, and the network to them.",
     );
-    Some(finding.about(Subject {
-        server: Some(worst.server.clone()),
-        ..Subject::default()
-    }))
+    Some(finding.about(server_subject(&worst.server, None)))
 }
 
 /// Returns the failure that each online process has reported, by the process's name. If no
@@ -120,11 +118,7 @@ fn failures<'f, F>(
 ) -> BTreeMap<Option<&'f str>, &'f F> {
     let statuses = facts.process_statuses();
     let is_online = |name: &str| statuses.iter().any(|it| it.online && it.name == name);
-    let rows = facts
-        .records
-        .iter()
-        .flat_map(|it| &it.processes)
-        .map(|it| &it.process);
+    let rows = facts.heartbeats().iter().map(|it| &it.process);
     let mut failures: BTreeMap<_, _> = rows
         .filter(|it| is_online(&it.name))
         .filter_map(|it| Some((Some(it.name.as_str()), reported(it)?)))

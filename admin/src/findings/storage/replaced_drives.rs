@@ -2,9 +2,10 @@
 //! their removal, so they are hidden from the other findings, which would report them as failures.
 
 use holdfast_admin_api::findings::Severity::Info;
-use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_types::Drive;
 
+use super::drives_subject;
 use crate::findings::facts::Facts;
 
 impl Facts {
@@ -45,12 +46,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
                 drive.id
             ),
         );
-        finding.about(Subject {
-            zone: Some(drive.zone.clone()),
-            nodes: vec![drive.node.clone()],
-            folders: vec![drive.path.clone()],
-            ..Subject::region(&drive.region)
-        })
+        finding.about(drives_subject(drive, vec![drive.path.clone()]))
     };
     facts
         .records

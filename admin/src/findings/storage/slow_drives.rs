@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::findings::Severity::Warning;
-use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_types::{Drive, DriveId, DriveState};
 
+use super::drives_subject;
 use crate::findings::facts::Facts;
 use crate::findings::text::{format_names, quoted};
 
@@ -86,10 +87,5 @@ fn finding(facts: &Facts, slow: &SlowNode<'_>) -> Option<Finding> {
             "Check the disks and the kernel's log{network}. To move the data off failing hardware, run {drain}."
         ),
     );
-    Some(finding.about(Subject {
-        zone: Some(first.zone.clone()),
-        nodes: vec![node.clone()],
-        folders,
-        ..Subject::region(&first.region)
-    }))
+    Some(finding.about(drives_subject(first, folders)))
 }
