@@ -56,7 +56,7 @@ pub(super) async fn tables(admin: &Admin) -> Vec<TableStatistics> {
 pub(super) fn export(facts: &Facts, tables: Vec<TableStatistics>, page: &mut Page) {
     let vitals = facts.database.as_ref().and_then(DatabaseProbe::vitals);
     let vitals = vitals.map(|it| it.1);
-    page.export_each(&VITALS, vitals.map(|it| (String::new(), it.clone())));
+    page.export_if_known(&VITALS, vitals.cloned());
     let slots = vitals.into_iter().flat_map(|it| &it.slots);
     page.export_each(
         &SLOTS,

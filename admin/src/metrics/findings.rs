@@ -107,12 +107,8 @@ const SAMPLES: [Row<u64>; 1] = [gauge(
 pub(super) fn export(facts: &Facts, page: &mut Page) {
     let findings = evaluate(facts);
     page.export(&VERDICT, Verdict::of(&findings));
-    page.export_each(
-        &UNREADABLE,
-        facts
-            .availability()
-            .map(|it| (String::new(), it.unreadable.clone())),
-    );
+    let unreadable = facts.availability().map(|it| it.unreadable.clone());
+    page.export_if_known(&UNREADABLE, unreadable);
     // Findings that differ only in their text are one series.
     let series: BTreeSet<String> = findings.iter().map(labels).collect();
     page.export_each(&FINDINGS, series.into_iter().map(|labels| (labels, ())));
@@ -145,8 +141,8 @@ pub(super) fn export(facts: &Facts, page: &mut Page) {
         &SAMPLES,
         ages.map(|(name, age)| (label("sample", name), *age)),
     );
-    let backups = facts.records.iter().flat_map(|it| &it.last_backup);
-    page.export_each(&BACKUP, backups.map(|it| (String::new(), it.taken_ms)));
+    let backup = facts.records.iter().find_map(|it| it.last_backup.as_ref());
+    page.export_if_known(&BACKUP, backup.map(|it| it.taken_ms));
 }
 
 fn labels(finding: &Finding) -> String {

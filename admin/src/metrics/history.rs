@@ -7,6 +7,7 @@ use holdfast_metadata::snapshots::History;
 
 use super::buckets::MAX_BUCKETS;
 use super::page::{Page, Row, gauge, gauge_if_known, label};
+use super::regions::bucket_labels;
 use crate::findings::history::HistoryFacts;
 
 pub(super) fn export(facts: &HistoryFacts, page: &mut Page) {
@@ -32,10 +33,8 @@ pub(super) fn export(facts: &HistoryFacts, page: &mut Page) {
         &buckets,
         histories.map(|it| (label("bucket", &it.bucket), it)),
     );
-    let copies = facts.pending_copies.iter().map(|copy| {
-        let labels = [label("region", &copy.region), label("bucket", &copy.bucket)];
-        (labels.join(","), copy.waited_ms)
-    });
+    let copies = facts.pending_copies.iter();
+    let copies = copies.map(|it| (bucket_labels(&it.region, &it.bucket), it.waited_ms));
     page.export_each(&COPIES, copies);
 }
 

@@ -91,8 +91,8 @@ pub(super) async fn export_rollbacks(admin: &Admin, page: &mut Page) {
     };
     let known = tokio::time::timeout(QUERY_DEADLINE, read).await;
     let known = known.ok().flatten();
-    page.export_each(&RECONCILE, known.map(|it| (String::new(), it.0.is_some())));
-    page.export_each(&BEHIND, known.map(|it| (String::new(), it.1)));
+    page.export_if_known(&RECONCILE, known.map(|it| it.0.is_some()));
+    page.export_if_known(&BEHIND, known.map(|it| it.1));
 }
 
 const QUERY_DEADLINE: Duration = Duration::from_secs(1);
@@ -101,9 +101,6 @@ pub(super) fn export(admin: &Admin, page: &mut Page) {
     let now_ms = admin.clock.now_ms();
     // There is no such journal with PostgreSQL.
     let journal = admin.metadata.journal_status();
-    page.export_each(
-        &JOURNAL,
-        journal.map(|status| (String::new(), (status, now_ms))),
-    );
+    page.export_if_known(&JOURNAL, journal.map(|status| (status, now_ms)));
     page.export(&CLOCK, admin.metadata.clock_status());
 }

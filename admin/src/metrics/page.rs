@@ -71,7 +71,12 @@ pub(super) struct Page(pub(super) String);
 impl Page {
     /// Adds each metric of a table, read from one source.
     pub(super) fn export<T>(&mut self, table: &[Row<T>], source: T) {
-        self.export_each(table, [(String::new(), source)]);
+        self.export_if_known(table, Some(source));
+    }
+
+    /// Like [`Self::export`], but adds the metrics without samples if there is no source.
+    pub(super) fn export_if_known<T>(&mut self, table: &[Row<T>], source: Option<T>) {
+        self.export_each(table, source.map(|it| (String::new(), it)));
     }
 
     /// Adds each metric of a table, with one sample per source. Each source comes with its labels.

@@ -57,10 +57,7 @@ pub(super) fn export(facts: &AdminFacts, page: &mut Page) {
     let version = label("version", facts.version);
     page.export_each(&BUILD, [(version, ())]);
     page.export_each(&INFO, [(label("region", &facts.region), ())]);
-    page.export_each(
-        &HTTPS,
-        facts.https.report().map(|it| (String::new(), it.ends_ms)),
-    );
+    page.export_if_known(&HTTPS, facts.https.report().map(|it| it.ends_ms));
     page.export(&PROCESS, facts.began_at);
 }
 

@@ -6,12 +6,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::time::Duration;
 
 use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, Lags};
 use holdfast_remote::{RemoteStore, SpoolUsage};
-use holdfast_types::Region;
 
 use super::buckets::MAX_BUCKETS;
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
@@ -153,19 +153,16 @@ pub(super) fn export_demand(usage: Vec<DemandUsage>, page: &mut Page) {
 }
 
 pub(super) fn export_safe_points(points: &SafePointFacts, lags: &Lags, page: &mut Page) {
-    let labels = |bucket: &str, region: &Region| {
-        [label("region", region), label("bucket", bucket)].join(",")
-    };
     let damaged = (points.ages.iter())
         .filter(|(bucket, region, _)| lags.damaged.contains(&(region.clone(), bucket.clone())))
-        .map(|(bucket, region, _)| (labels(bucket, region), ()));
+        .map(|(bucket, region, _)| (bucket_labels(region, bucket), ()));
     page.export_each(&POINT_DAMAGED, damaged.take(MAX_BUCKETS));
     let mut ages = Vec::from_iter(&points.ages);
     ages.sort_by_key(|(_, _, age_ms)| Reverse(*age_ms));
     ages.truncate(MAX_BUCKETS);
     let labelled = ages
         .into_iter()
-        .map(|(bucket, region, age_ms)| (labels(bucket, region), *age_ms));
+        .map(|(bucket, region, age_ms)| (bucket_labels(region, bucket), *age_ms));
     page.export_each(&POINT_AGE, labelled);
 }
 
@@ -182,20 +179,17 @@ pub(super) fn export_spools(nodes: Option<&RemoteStore>, page: &mut Page) {
 
 pub(super) fn export(lags: Lags, page: &mut Page) {
     let as_of_ms = lags.as_of_ms;
-    let labelled = lags.owed.into_iter().map(|lag| {
-        let labels = [label("region", &lag.region), label("bucket", &lag.bucket)];
-        (labels.join(","), (lag, as_of_ms))
-    });
+    let owed = lags.owed.into_iter();
+    let labelled = owed.map(|lag| (bucket_labels(&lag.region, &lag.bucket), (lag, as_of_ms)));
     page.export_each(&LAG, labelled);
     let damaged = lags.unsearched.iter().filter(|it| it.is_damaged);
     let damaged = BTreeSet::from_iter(damaged.map(|it| label("region", &it.region)));
     page.export_each(&DAMAGED, damaged.into_iter().map(|labels| (labels, ())));
-    let missed = lags.missed.into_iter().map(|missed| {
-        let labels = [
-            label("region", &missed.region),
-            label("bucket", &missed.bucket),
-        ];
-        (labels.join(","), missed.minutes)
-    });
+    let missed = lags.missed.into_iter();
+    let missed = missed.map(|it| (bucket_labels(&it.region, &it.bucket), it.minutes));
     page.export_each(&MISSED, missed);
+}
+
+pub(super) fn bucket_labels(region: impl Display, bucket: &str) -> String {
+    [label("region", region), label("bucket", bucket)].join(",")
 }

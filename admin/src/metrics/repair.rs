@@ -101,8 +101,7 @@ const SPREAD: [Row<u64>; 1] = [counter(
 )];
 
 pub(super) fn export(admin: &Admin, page: &mut Page) {
-    let risk = admin.current_risk();
-    page.export_each(&RISK, risk.map(|risk| (String::new(), risk)));
+    page.export_if_known(&RISK, admin.current_risk());
     let (status, now_ms) = (
         admin.maintenance_control.repair.status(),
         admin.clock.now_ms(),
