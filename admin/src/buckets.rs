@@ -18,7 +18,7 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::identity::{AUDIT_LOG_SETTING, NewBucketAccess};
 use holdfast_metadata::imports::Import;
-use holdfast_metadata::model::{Bucket, Usage};
+use holdfast_metadata::model::{Bucket, RateLimited, Usage};
 use holdfast_s3::name::BucketName;
 use holdfast_types::Region;
 
@@ -29,6 +29,7 @@ use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, deleted, done, handlers, page_limit};
 use crate::iam::{account_limits, bucket_access};
 use crate::settings::gateways::minio_compat;
+use crate::snapshots::truncate_page;
 
 handlers!(Catalog: list, create, delete, set_policy, release_audit_bucket);
 
@@ -48,9 +49,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListBuckets>) -> Reply<Buckets
         .metadata
         .buckets(prefix, after.as_deref(), limit + 1);
     let mut found = found.await?;
-    let more = found.len() > limit;
-    found.truncate(limit);
-    let next = found.last().filter(|_| more).map(|last| last.name.clone());
+    let next = truncate_page(&mut found, limit, |last| last.name.clone());
     let mut buckets = Vec::with_capacity(found.len());
     for bucket in found {
         buckets.push(catalog.bucket_view(bucket).await?);
@@ -159,7 +158,9 @@ impl Catalog {
         } else {
             Some(self.metadata.bucket_quota_usage(bucket.id).await?)
         };
-        let rate = self.bucket_limit(&bucket).await?;
+        let of = RateLimited::Bucket;
+        let limit = self.metadata.rate_limit(of, &bucket.name).await?;
+        let rate_refused = self.rate_refused(of, &bucket.name);
         let context = self.metadata.request_context(None, Some(&bucket.name));
         let context = context.await?.bucket;
         let access = context.as_ref().map(|context| &context.access);
@@ -169,8 +170,8 @@ impl Catalog {
             public: access.is_some_and(BucketAccess::is_public),
             conditionally_public: access.is_some_and(BucketAccess::is_conditionally_public),
             owner: owner.map(|access| access.owner.name.clone()),
-            rate_limit: rate_limit_view(rate.limit),
-            rate_refused: rate.refused,
+            rate_limit: rate_limit_view(limit),
+            rate_refused,
             quota: quota_view(bucket.quota),
             counted: counted.map(usage_view),
             switches: switches::read(self, &bucket).await?,

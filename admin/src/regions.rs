@@ -30,6 +30,7 @@ use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, done, handlers};
 use crate::snapshots;
 use crate::state::Admin;
+use crate::storage::nodes::NodeSet;
 
 handlers!(Admin: list, add, remove, only_in_region, forget, replication, pending, lost, restore, confine);
 
@@ -124,11 +125,7 @@ fn folders_by_node<'r>(
 
 async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
     let AddRegion { name } = call.body()?;
-    if admin.nodes.is_none() {
-        return Err(AdminError::conflict(
-            "regions need a cluster, but this store runs as one `holdfast serve` process",
-        ));
-    }
+    require_cluster(admin)?;
     let region = parse_region(&name)?;
     let is_first = region == admin.facts.first_region;
     if is_first && !admin.metadata.is_first_region_closed(&region).await? {
@@ -161,13 +158,10 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
         Err(error) => Err(error.into()),
         Ok(()) => {
             tracing::info!(region = name, "added a region");
-            Ok(DoneView {
-                done: format!(
-                    "added region {name}: set `[cluster] region` on its gateways and workers and \
-                     `[storage_node] region` on its nodes, then add the nodes through an endpoint there"
-                ),
-                warnings: Vec::new(),
-            })
+            done(format!(
+                "added region {name}: set `[cluster] region` on its gateways and workers and \
+                 `[storage_node] region` on its nodes, then add the nodes through an endpoint there"
+            ))
         }
     }
 }
@@ -201,11 +195,7 @@ async fn remove(admin: &Admin, call: &Call<api::RemoveRegion>) -> Reply<DoneView
 async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<ForgottenView> {
     let name = call.params.name.as_str();
     let region = parse_region(name)?;
-    let nodes = admin.nodes.as_ref().ok_or_else(|| {
-        AdminError::conflict(
-            "regions need a cluster, but this store runs as one `holdfast serve` process",
-        )
-    })?;
+    let nodes = require_cluster(admin)?;
     if region == admin.facts.region {
         return Err(AdminError::conflict(format!(
             "this worker is in {name}: use an endpoint in another region"
@@ -346,6 +336,14 @@ async fn remove_drives(admin: &Admin, region: &Region) -> Result<(), AdminError>
         admin.metadata.remove_node(node).await?;
     }
     Ok(())
+}
+
+fn require_cluster(admin: &Admin) -> Reply<&NodeSet> {
+    admin.nodes.as_deref().ok_or_else(|| {
+        AdminError::conflict(
+            "regions need a cluster, but this store runs as one `holdfast serve` process",
+        )
+    })
 }
 
 impl From<InvalidRegionName> for AdminError {

@@ -143,13 +143,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         uptime_seconds: admin.facts.began.elapsed().as_secs(),
         readiness,
         drives,
-        space: space_view(
-            admin
-                .maintenance_control
-                .drives
-                .host
-                .space(&admin.drives.drives()),
-        ),
+        space: space_view(admin.space()),
         space_forecast: admin.space_history.forecast(&admin.drives.drives()),
         room: admin.room().await?,
         buckets: totals.buckets,

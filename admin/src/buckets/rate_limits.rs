@@ -4,7 +4,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::iam::keys::KeyView;
-use holdfast_metadata::model::{Bucket, NamedRateLimit, RateLimit, RateLimited};
+use holdfast_metadata::model::{NamedRateLimit, RateLimit, RateLimited};
 
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
@@ -17,12 +17,6 @@ pub(crate) fn rate_limit_view(limit: RateLimit) -> RateLimitView {
         requests_per_second: limit.requests_per_second,
         bytes_per_second: limit.bytes_per_second,
     }
-}
-
-/// A rate limit, and the number of requests that it has refused in this process.
-pub(crate) struct RateLimitState {
-    pub(crate) limit: RateLimit,
-    pub(crate) refused: u64,
 }
 
 /// Replaces a bucket's rate limit, and returns the updated bucket.
@@ -51,24 +45,9 @@ async fn limit_key(catalog: &Catalog, call: &Call<api::SetKeyRateLimit>) -> Repl
 }
 
 impl Catalog {
-    /// Returns a bucket's rate limit with its count of refusals.
-    pub(crate) async fn bucket_limit(&self, bucket: &Bucket) -> Result<RateLimitState, AdminError> {
-        let of = RateLimited::Bucket;
-        let limit = self.metadata.rate_limit(of, &bucket.name).await?;
-        Ok(self.rate_limit_state(of, &bucket.name, limit))
-    }
-
-    /// Pairs a limit with the number of requests that it has refused in this process.
-    pub(crate) fn rate_limit_state(
-        &self,
-        of: RateLimited,
-        name: &str,
-        limit: RateLimit,
-    ) -> RateLimitState {
-        RateLimitState {
-            limit,
-            refused: self.rate_limits.limits().refused(of, name),
-        }
+    /// Returns the number of requests that a rate limit has refused in this process.
+    pub(crate) fn rate_refused(&self, of: RateLimited, name: &str) -> u64 {
+        self.rate_limits.limits().refused(of, name)
     }
 
     pub(crate) async fn set_rate_limit(

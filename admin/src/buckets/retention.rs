@@ -82,9 +82,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
         };
         let bucket = bucket.clone();
         let input = PutBucketVersioningInput { bucket, status };
-        s3.put_bucket_versioning(&request, input)
-            .await
-            .map_err(admin_error)?;
+        s3.put_bucket_versioning(&request, input).await?;
     }
     if let Some(configuration) = lock {
         let bucket = bucket.clone();
@@ -92,9 +90,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
             bucket,
             configuration,
         };
-        s3.put_object_lock_configuration(&request, input)
-            .await
-            .map_err(admin_error)?;
+        s3.put_object_lock_configuration(&request, input).await?;
     }
     let mut warnings = Vec::new();
     match lifecycle {
@@ -107,16 +103,15 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
             // author may change the audit log.
             let mut as_caller = Request::clone(&request);
             as_caller.principal = Principal::Signed(Arc::clone(call.identity()?));
-            let stored = s3.put_bucket_lifecycle(&Arc::new(as_caller), input).await;
-            stored.map(|it| warnings = it.0)
+            let as_caller = Arc::new(as_caller);
+            warnings = s3.put_bucket_lifecycle(&as_caller, input).await?.0;
         }
         Some(None) => {
             s3.delete_bucket_lifecycle(&request, BucketInput { bucket })
-                .await
+                .await?;
         }
-        None => Ok(()),
+        None => {}
     }
-    .map_err(admin_error)?;
     let done = format!("changed the retention of bucket {name}");
     Ok(DoneView { done, warnings })
 }
@@ -126,14 +121,10 @@ fn internal_request(catalog: &Catalog) -> Arc<Request> {
     Arc::new(Request::internal("retention", ADMIN_SERVICE, now))
 }
 
-fn admin_error(error: S3Error) -> AdminError {
-    AdminError::new(error.status(), error.code().as_str(), error.text())
-}
-
 fn none_if_absent<T>(absent: ErrorCode, found: Result<T, S3Error>) -> Reply<Option<T>> {
     match found {
         Err(error) if error.code() == absent => Ok(None),
-        found => found.map(Some).map_err(admin_error),
+        found => Ok(Some(found?)),
     }
 }
 
@@ -185,7 +176,7 @@ fn lock_of(view: ObjectLockView) -> Reply<ObjectLockConfiguration> {
     if !view.is_valid() {
         return Err(AdminError::invalid(ObjectLockView::RULE));
     }
-    to_s3::lock_of(view).map_err(admin_error)
+    Ok(to_s3::lock_of(view)?)
 }
 
 /// Validates and converts the rules. Returns `None` if there are none.
@@ -193,5 +184,5 @@ fn lifecycle_of(views: &[LifecycleRuleView]) -> Reply<Option<LifecycleConfigurat
     if let Some(reason) = views.iter().find_map(LifecycleRuleView::contradiction) {
         return Err(AdminError::invalid(reason));
     }
-    to_s3::lifecycle_of(views).map_err(admin_error)
+    Ok(to_s3::lifecycle_of(views)?)
 }

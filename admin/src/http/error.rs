@@ -109,6 +109,12 @@ impl From<AuthError> for AdminError {
     }
 }
 
+impl From<S3Error> for AdminError {
+    fn from(error: S3Error) -> Self {
+        Self::new(error.status(), error.code().as_str(), error.text())
+    }
+}
+
 impl From<AuditUnavailable> for AdminError {
     fn from(_: AuditUnavailable) -> Self {
         Self::unavailable(

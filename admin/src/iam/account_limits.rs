@@ -60,14 +60,15 @@ pub(crate) async fn find(catalog: &Catalog, account: &str) -> Reply<AccountRecor
 async fn view(catalog: &Catalog, account: AccountRecord) -> Reply<AccountLimitsView> {
     let (of, id) = (RateLimited::Account, account.id.to_string());
     let AccountUsage { quota, used } = catalog.metadata.account_usage(account.id).await?;
-    let rate = catalog.rate_limit_state(of, &id, catalog.metadata.rate_limit(of, &id).await?);
+    let limit = catalog.metadata.rate_limit(of, &id).await?;
+    let rate_refused = catalog.rate_refused(of, &id);
     Ok(AccountLimitsView {
         name: account.name,
         id,
         quota: quota_view(quota),
         counted_bytes: used.bytes,
         counted_objects: used.versions,
-        rate_limit: rate_limit_view(rate.limit),
-        rate_refused: rate.refused,
+        rate_limit: rate_limit_view(limit),
+        rate_refused,
     })
 }

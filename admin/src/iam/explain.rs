@@ -34,8 +34,7 @@ async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<Ex
         version_id: request.version_id.as_deref(),
         conditions: &request.conditions,
     };
-    let found = access::explain(&catalog.metadata, question).await;
-    let found = found.map_err(|it| AdminError::new(it.status(), it.code().as_str(), it.text()))?;
+    let found = access::explain(&catalog.metadata, question).await?;
     let mut warnings =
         policy_warnings(catalog, &session, &principal, request.bucket.as_deref()).await?;
     warnings.extend(found.history_warning);

@@ -22,7 +22,7 @@ handlers!(Catalog: list, create, delete);
 
 impl Catalog {
     pub(crate) async fn key_view(&self, key: AccessKey, limit: RateLimit) -> Reply<KeyView> {
-        let rate = self.rate_limit_state(RateLimited::Key, &key.access_key, limit);
+        let rate_refused = self.rate_refused(RateLimited::Key, &key.access_key);
         let user = match &key.user {
             // The id is shown if the user was deleted after the key was read.
             Some(id) => {
@@ -35,8 +35,8 @@ impl Catalog {
         Ok(KeyView {
             may: summary_of_rights(&key),
             policy: policy.and_then(|text| serde_json::from_str(text).ok()),
-            rate_limit: rate_limit_view(rate.limit),
-            rate_refused: rate.refused,
+            rate_limit: rate_limit_view(limit),
+            rate_refused,
             root: is_root(&key, &self.facts.root_access_key),
             account: key.account.to_string(),
             user,

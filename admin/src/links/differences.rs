@@ -11,6 +11,7 @@ use holdfast_admin_api::links::differences::{
 };
 use holdfast_metadata::links::{Choice, DifferenceKind, DifferenceRecord, Pair, Subject};
 
+use super::imports::cursor;
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
 use crate::http::listing::LIST_BUCKET;
@@ -67,12 +68,7 @@ async fn page<'a>(
     after: Option<&str>,
     limit: usize,
 ) -> Reply<(Vec<Entry<'a>>, Option<String>)> {
-    let after = after
-        .map(serde_json::from_str::<(String, Subject)>)
-        .transpose();
-    let (first, subject) = after
-        .map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?
-        .unzip();
+    let (first, subject) = cursor::<(String, Subject)>(after)?.unzip();
     let mut found = Vec::new();
     for side in sides {
         let position = Some(side.position());

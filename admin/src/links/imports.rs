@@ -65,7 +65,8 @@ async fn link_buckets(
     })
 }
 
-fn cursor<T: serde::de::DeserializeOwned>(after: Option<&str>) -> Reply<Option<T>> {
+/// Parses the parameter `after` of a list whose cursors are JSON.
+pub(super) fn cursor<T: serde::de::DeserializeOwned>(after: Option<&str>) -> Reply<Option<T>> {
     let parsed = after.map(serde_json::from_str).transpose();
     parsed.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))
 }

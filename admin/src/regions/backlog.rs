@@ -13,7 +13,6 @@ use holdfast_admin_api::regions::{
     RestoredView, UnsearchedView, parse_region,
 };
 use holdfast_admin_api::storage::policies::DemandUsageView;
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, PendingCursor, PendingVersion};
 use holdfast_types::FragmentStore as _;
@@ -23,6 +22,7 @@ use crate::http::error::AdminError;
 use crate::http::listing::KeyFilter;
 use crate::http::route::{Call, Reply, page_limit};
 use crate::regions::lag_history::complete_until_ms;
+use crate::snapshots::bucket_error;
 use crate::state::Admin;
 use crate::status::traffic::routes::parse_minutes;
 
@@ -242,14 +242,8 @@ pub(super) async fn only_in_region(
 ) -> Reply<AloneView> {
     let region = parse_region(&call.params.name)?;
     let name = call.params.bucket.clone().unwrap_or_default();
-    let bucket = match admin.metadata.bucket(&name).await {
-        Err(MetadataError::NoSuchBucket) => {
-            return Err(AdminError::not_found(format!(
-                "there is no bucket `{name}`"
-            )));
-        }
-        bucket => bucket?,
-    };
+    let bucket = admin.metadata.bucket(&name).await;
+    let bucket = bucket.map_err(|error| bucket_error(&name, error))?;
     let after = parse_cursor(call.params.after.as_deref(), |key, sequence| {
         Some((hex::decode(key).ok()?, sequence.parse().ok()?))
     })?;

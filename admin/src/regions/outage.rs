@@ -5,7 +5,6 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::regions::outage::{OutageView, PromiseView, RegionDown};
 use holdfast_admin_api::regions::parse_region;
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::regions::Outage;
 use holdfast_metadata::regions::destinations::may_copy_to;
@@ -13,8 +12,10 @@ use holdfast_types::Region;
 use holdfast_workers::LeaseTiming;
 
 use super::metadata_loss::MetadataCopies;
+use crate::catalog::find_region;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, done, handlers};
+use crate::snapshots::bucket_error;
 use crate::state::Admin;
 
 handlers!(Admin: show, down, up);
@@ -56,16 +57,8 @@ async fn down(admin: &Admin, call: &Call<api::DeclareRegionDown>) -> Reply<Outag
     let region = existing_region(admin, &call.params.name).await?;
     let RegionDown { buckets } = call.body_or_default()?;
     for bucket in buckets.keys() {
-        admin
-            .metadata
-            .bucket(bucket)
-            .await
-            .map_err(|error| match error {
-                MetadataError::NoSuchBucket => {
-                    AdminError::not_found(format!("there is no bucket `{bucket}`"))
-                }
-                error => error.into(),
-            })?;
+        let found = admin.metadata.bucket(bucket).await;
+        found.map_err(|error| bucket_error(bucket, error))?;
     }
     admin.metadata.region_down(&region).await?;
     tracing::warn!(%region, ?buckets, "declared a region down");
@@ -111,12 +104,7 @@ fn outage_behavior(bucket: &Bucket, policies: &[Policy], region: &Region) -> Opt
 
 async fn existing_region(admin: &Admin, name: &str) -> Result<Region, AdminError> {
     let region = parse_region(name)?;
-    match admin.regions().await?.contains(&region) {
-        true => Ok(region),
-        false => Err(AdminError::not_found(format!(
-            "there is no region {region}: see `holdfast admin region list`"
-        ))),
-    }
+    find_region(&admin.regions().await?, region.as_str())
 }
 
 /// Number of buckets per query.

@@ -10,11 +10,10 @@ pub(crate) mod history;
 pub(crate) mod named;
 pub(crate) mod restores;
 
-use holdfast_erasure::forecast::what_if::{Writes, as_if_healthy};
+use holdfast_erasure::forecast::what_if::Writes;
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::Bucket;
-use holdfast_types::{Drive, Region};
+use holdfast_types::Region;
 
 use crate::catalog::{Catalog, find_region};
 use crate::http::error::AdminError;
@@ -27,13 +26,20 @@ const MAX_PAGE: usize = 500;
 /// Returns the bucket with this name. The error includes the name, because a request may refer to
 /// several buckets.
 pub(crate) async fn find_bucket(catalog: &Catalog, name: &str) -> Reply<Bucket> {
-    let missing = || AdminError::not_found(format!("there is no bucket `{name}`"));
     if name.contains(char::is_control) {
-        return Err(missing());
+        return Err(bucket_error(name, MetadataError::NoSuchBucket));
     }
-    match catalog.metadata.bucket(name).await {
-        Err(MetadataError::NoSuchBucket) => Err(missing()),
-        found => Ok(found?),
+    let found = catalog.metadata.bucket(name).await;
+    found.map_err(|error| bucket_error(name, error))
+}
+
+/// Converts the error of a bucket's lookup, and names the bucket if it does not exist.
+pub(crate) fn bucket_error(name: &str, error: MetadataError) -> AdminError {
+    match error {
+        MetadataError::NoSuchBucket => {
+            AdminError::not_found(format!("there is no bucket `{name}`"))
+        }
+        error => error.into(),
     }
 }
 
@@ -56,10 +62,7 @@ async fn check_drives(catalog: &Catalog, bucket: &Bucket, regions: &[Region]) ->
         return Ok(());
     }
     let policy = catalog.policy(&bucket.policy).await?;
-    let mut records = catalog.metadata.drive_records().await?;
-    records.retain(|record| record.duty == DriveDuty::InUse);
-    let drives = records.iter().filter_map(|record| record.drive.as_ref());
-    let drives: Vec<Drive> = drives.map(as_if_healthy).collect();
+    let drives = catalog.recorded_drives_as_if_healthy().await?;
     for region in regions {
         if let Some(shortfall_text) = shortfall(&policy, region, &drives, Writes::Whole) {
             return Err(AdminError::invalid(format!(

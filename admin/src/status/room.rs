@@ -27,12 +27,7 @@ impl Admin {
                 let of_policy = views.filter(|it| it.policy == policy);
                 Some(Room {
                     free_bytes: of_policy.map(|it| it.bytes).min().unwrap_or(0),
-                    capacity_bytes: admin
-                        .maintenance_control
-                        .drives
-                        .host
-                        .space(&admin.drives.drives())
-                        .capacity_bytes,
+                    capacity_bytes: admin.space().capacity_bytes,
                 })
             })
         }));

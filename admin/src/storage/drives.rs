@@ -17,6 +17,7 @@ use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::storage::drives::{
     AddDrive, AddedView, DriveView, DrivesView, RemovedView, SetDriveClass,
 };
+use holdfast_storage_node::disk::Space;
 use holdfast_types::{Drive, DriveId};
 
 pub use self::host::{DriveHost, ExistingDrives};
@@ -102,6 +103,12 @@ fn drive(id: &str) -> Result<DriveId, AdminError> {
 }
 
 impl Admin {
+    /// Returns the capacity and the free space of this region's drives.
+    pub(crate) fn space(&self) -> Space {
+        let host = &self.maintenance_control.drives.host;
+        host.space(&self.drives.drives())
+    }
+
     /// Returns all drives, including changes that another worker has just made.
     pub(crate) async fn reload_drives(&self) -> Vec<Drive> {
         self.maintenance_control.drives.host.reload().await;

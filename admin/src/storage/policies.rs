@@ -115,6 +115,14 @@ impl Catalog {
         let found = self.metadata.policy(name).await?;
         found.ok_or_else(|| AdminError::not_found(format!("there is no policy {name}")))
     }
+
+    /// Returns the drives in use in all regions, from their records and without their current faults.
+    pub(crate) async fn recorded_drives_as_if_healthy(&self) -> Reply<Vec<Drive>> {
+        let mut records = self.metadata.drive_records().await?;
+        records.retain(|record| record.duty == DriveDuty::InUse);
+        let drives = records.iter().filter_map(|record| record.drive.as_ref());
+        Ok(drives.map(as_if_healthy).collect())
+    }
 }
 
 impl Admin {
@@ -199,10 +207,7 @@ impl Admin {
         previous: &Policy,
         policy: &Policy,
     ) -> Result<(), AdminError> {
-        let mut records = self.metadata.drive_records().await?;
-        records.retain(|record| record.duty == DriveDuty::InUse);
-        let drives = records.iter().filter_map(|record| record.drive.as_ref());
-        let drives: Vec<Drive> = drives.map(as_if_healthy).collect();
+        let drives = self.recorded_drives_as_if_healthy().await?;
         for region in self.regions().await? {
             if region != self.facts.region
                 && let Some(cause) = new_class_shortfall(previous, policy, &region, &drives)

@@ -2,6 +2,7 @@
 //! to the current policy.
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint;
 use holdfast_admin_api::status::CountView;
 use holdfast_admin_api::storage::reencodes::{ReencodeView, ReencodesView};
 use holdfast_metadata::MetadataError;
@@ -103,41 +104,24 @@ async fn start(catalog: &Catalog, call: &Call<api::StartReencode>) -> Reply<Reen
 }
 
 async fn pause(catalog: &Catalog, call: &Call<api::PauseReencode>) -> Reply<ReencodeView> {
-    set_state(
-        catalog,
-        call.caller()?,
-        &call.params.bucket,
-        JobState::Paused,
-    )
-    .await
+    set_state(catalog, call, &call.params.bucket, JobState::Paused).await
 }
 
 async fn resume(catalog: &Catalog, call: &Call<api::ResumeReencode>) -> Reply<ReencodeView> {
-    set_state(
-        catalog,
-        call.caller()?,
-        &call.params.bucket,
-        JobState::Running,
-    )
-    .await
+    set_state(catalog, call, &call.params.bucket, JobState::Running).await
 }
 
 async fn cancel(catalog: &Catalog, call: &Call<api::CancelReencode>) -> Reply<ReencodeView> {
-    set_state(
-        catalog,
-        call.caller()?,
-        &call.params.bucket,
-        JobState::Cancelled,
-    )
-    .await
+    set_state(catalog, call, &call.params.bucket, JobState::Cancelled).await
 }
 
 async fn set_state(
     catalog: &Catalog,
-    caller: &Caller,
+    call: &Call<impl Endpoint>,
     bucket: &str,
     state: JobState,
 ) -> Reply<ReencodeView> {
+    let caller = call.caller()?;
     match catalog.metadata.set_reencode_state(bucket, state).await {
         Ok(job) => view(catalog, caller, job).await,
         Err(MetadataError::NotFound(_)) => Err(AdminError::conflict(format!(

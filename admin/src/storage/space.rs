@@ -147,14 +147,7 @@ fn drives_by_region(admin: &Admin) -> BTreeMap<String, SpaceView> {
             let views = nodes.store.nodes().into_iter().filter_map(|it| it.1.ok());
             views.map(|it| (it.region, it.space)).collect()
         }
-        None => {
-            let space = admin
-                .maintenance_control
-                .drives
-                .host
-                .space(&admin.drives.drives());
-            vec![(admin.facts.region.clone(), space)]
-        }
+        None => vec![(admin.facts.region.clone(), admin.space())],
     };
     let mut by_region = BTreeMap::new();
     for (region, space) in spaces {

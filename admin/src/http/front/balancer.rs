@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use holdfast_admin_api::api::GetHealth;
@@ -37,8 +36,8 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::gather::view_of;
-use super::{GatewayFront, forward};
+use super::GatewayFront;
+use super::gather::view_from;
 use crate::settings::https::Https;
 use crate::status::outcomes::RequestHealth;
 
@@ -230,8 +229,7 @@ async fn better_peer<'p>(https: &Https, peers: &'p [String], rank: u8) -> Option
 async fn rank_of(https: &Https, address: &str) -> Option<u8> {
     let target = format!("{}?{PEER_QUERY}", GetHealth::PATH);
     let (head, ()) = Request::get(target).body(()).ok()?.into_parts();
-    let response = forward(https, address, &head, Bytes::new()).await.ok()?;
-    view_of::<HealthView>(response).await?.rank
+    view_from::<HealthView>(https, address, &head).await?.rank
 }
 
 /// Returns whether evenly spread objects can be read without the offline nodes. If so, the outage

@@ -23,6 +23,7 @@ use crate::http::origin::add_forwarded_header;
 use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::http::response::json;
 use crate::http::route::Reply;
+use crate::settings::https::Https;
 use crate::status::cluster::successors::without_replaced;
 
 /// Timeout for traffic and traces, which must not wait for a hung process.
@@ -79,14 +80,7 @@ impl GatewayFront {
         let (addresses, skipped) = self.other_listeners(roles).await?;
         (0..skipped).for_each(|_| add(&mut all, None));
         let views = addresses.iter().map(|address| async {
-            let view = async {
-                view_of(
-                    forward(&self.facts.https, address, &head, Bytes::new())
-                        .await
-                        .ok()?,
-                )
-                .await
-            };
+            let view = view_from(&self.facts.https, address, &head);
             tokio::time::timeout(timeout, view).await.ok()?
         });
         for view in futures::future::join_all(views).await {
@@ -121,6 +115,15 @@ impl GatewayFront {
         let listeners = BTreeSet::from_iter(listeners).into_iter();
         Ok((listeners.map(|it| it.1).collect(), old.len()))
     }
+}
+
+/// Sends a request without a body to another process. Returns `None` if it fails in any way.
+pub(super) async fn view_from<V: DeserializeOwned>(
+    https: &Https,
+    address: &str,
+    head: &Parts,
+) -> Option<V> {
+    view_of(forward(https, address, head, Bytes::new()).await.ok()?).await
 }
 
 pub(super) async fn view_of<V: DeserializeOwned>(response: Response<Body>) -> Option<V> {

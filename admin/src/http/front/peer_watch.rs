@@ -8,7 +8,6 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_admin_api::api::GetHealth;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -21,8 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::forward;
-use super::gather::view_of;
+use super::gather::view_from;
 use crate::catalog::AdminFacts;
 use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::status::cluster::successors::without_replaced;
@@ -115,10 +113,7 @@ async fn fetch(
 ) -> Option<(String, (Region, ServiceReport))> {
     let target = format!("{}?{REPORT_QUERY}", GetHealth::PATH);
     let (head, ()) = Request::get(target).body(()).ok()?.into_parts();
-    let response = forward(&facts.https, &gateway.peer_url(), &head, Bytes::new())
-        .await
-        .ok()?;
-    let report: PeerReport = view_of(response).await?;
+    let report: PeerReport = view_from(&facts.https, &gateway.peer_url(), &head).await?;
     let region = gateway.region.as_ref().unwrap_or(&facts.first_region);
     (report.id == Some(gateway.id))
         .then(|| (gateway.name.clone(), (region.clone(), report.service)))

@@ -6,15 +6,14 @@
 //! too.
 
 use axum::body::Body;
-use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_admin_api::maintenance::workers::{WorkerView, WorkersView};
 use holdfast_metadata::cluster::ProcessRole;
 use http::request::Parts;
 use http::{Response, StatusCode};
 
-use super::gather::{LIVE_TIMEOUT, view_of};
-use super::{GatewayFront, forward};
+use super::GatewayFront;
+use super::gather::{LIVE_TIMEOUT, view_from, view_of};
 use crate::http::error::AdminError;
 use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::http::response::json;
@@ -68,16 +67,9 @@ impl GatewayFront {
     }
 
     async fn workers_at(&self, address: String, head: &Parts) -> Option<Vec<WorkerView>> {
-        let list = async {
-            let response = forward(&self.facts.https, &address, head, Bytes::new()).await;
-            view_of::<WorkersView>(response.ok()?).await
-        };
-        Some(
-            tokio::time::timeout(LIVE_TIMEOUT, list)
-                .await
-                .ok()??
-                .workers,
-        )
+        let list = view_from::<WorkersView>(&self.facts.https, &address, head);
+        let list = tokio::time::timeout(LIVE_TIMEOUT, list).await.ok()??;
+        Some(list.workers)
     }
 }
 
