@@ -11,7 +11,7 @@ pub(crate) mod change_log;
 pub(crate) mod commands;
 mod dead_letters;
 mod methods;
-mod queries;
+pub(crate) mod queries;
 
 use serde::{Deserialize, Serialize};
 

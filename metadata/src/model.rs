@@ -36,6 +36,7 @@ pub use seal::{Encryption, KmsEncryption, MasterKeyUse, Rewrapped, Seal, Wrapped
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::error::MetadataError;
 use crate::identity::Initiator;
 use crate::regions::Replication;
 use crate::regions::destinations::BucketReplication;
@@ -255,6 +256,14 @@ pub enum VersionSelector {
 }
 
 impl VersionSelector {
+    /// The error that reports that the selected version does not exist.
+    pub(crate) const fn not_found(&self) -> MetadataError {
+        match self {
+            Self::Current => MetadataError::NoSuchKey,
+            Self::Exact(_) => MetadataError::NoSuchVersion,
+        }
+    }
+
     /// The id, if one was given.
     pub(crate) const fn exact(&self) -> Option<&VersionId> {
         match self {

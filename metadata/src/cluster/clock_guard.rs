@@ -61,7 +61,7 @@ pub struct ClockStatus {
 }
 
 /// The clock state that is stored in the metadata's settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Recorded {
     trusted_ms: u64,
     /// Whether a jump after `trusted_ms` awaits confirmation.
@@ -85,11 +85,7 @@ impl Recorded {
     /// Parses a record. An unreadable one counts as time 0, so the clock is not trusted
     /// immediately.
     pub(crate) fn parse(text: &str) -> Self {
-        serde_json::from_str(text).unwrap_or(Self {
-            trusted_ms: 0,
-            jumped: false,
-            shown_ms: 0,
-        })
+        serde_json::from_str(text).unwrap_or_default()
     }
 }
 

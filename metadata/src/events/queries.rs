@@ -9,7 +9,7 @@ use crate::events::{
 };
 use crate::handle::MAX_ROWS;
 use crate::model::{BucketId, ChangeCursor};
-use crate::sql::{Tx, values};
+use crate::sql::{Row, Tx, values};
 
 /// All webhooks, by name.
 ///
@@ -53,14 +53,7 @@ pub async fn all_notifications(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
     let sql = "SELECT buckets.name, notifications.rules FROM buckets \
                JOIN notifications ON notification_number = buckets.notification ORDER BY buckets.name";
     let rows = tx.fetch(sql, values![]).await?;
-    rows.iter()
-        .map(|row| {
-            Ok(Notifications {
-                bucket_name: row.text(0)?,
-                rules: row.json(1)?,
-            })
-        })
-        .collect()
+    rows.iter().map(read_notifications).collect()
 }
 
 /// Returns the rules with the number that a row of the change log carries. Numbered rules never
@@ -75,13 +68,14 @@ pub async fn numbered_notifications(tx: &mut Tx<'_>, number: u64) -> Result<Opti
             values![number],
         )
         .await?;
-    row.map(|row| {
-        Ok(Notifications {
-            bucket_name: row.text(0)?,
-            rules: row.json(1)?,
-        })
+    row.as_ref().map(read_notifications).transpose()
+}
+
+fn read_notifications(row: &Row) -> Result<Notifications> {
+    Ok(Notifications {
+        bucket_name: row.text(0)?,
+        rules: row.json(1)?,
     })
-    .transpose()
 }
 
 /// Returns a consumer of the change log, with its position.

@@ -243,10 +243,7 @@ impl PackedLookup {
         let bucket = buckets::commands::read(&row)?;
         let row = row.without(BUCKET);
         if row.optional_bytes(0)?.is_none() {
-            return Err(match selector {
-                VersionSelector::Current => MetadataError::NoSuchKey,
-                VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
-            });
+            return Err(selector.not_found());
         }
         let found = Self {
             bucket,

@@ -194,7 +194,7 @@ impl Metadata {
     }
 }
 
-fn unpack_slice(
+pub(super) fn unpack_slice(
     numbers: &DriveNumbers,
     slice: &PackedSlice,
 ) -> std::result::Result<LocatedSlice, UnknownNumber> {

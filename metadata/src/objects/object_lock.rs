@@ -196,10 +196,7 @@ impl LockableVersion {
         key: &[u8],
         version: &VersionSelector,
     ) -> Result<Self> {
-        let absent = || match version {
-            VersionSelector::Current => MetadataError::NoSuchKey,
-            VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
-        };
+        let absent = || version.not_found();
         let open = LockKey::new(bucket, key, LockScope::Known).of_version(version.exact());
         let locked = open.run(tx).await?;
         match locked.bucket.object_lock {

@@ -4,8 +4,8 @@ use holdfast_macros::boxed;
 
 use crate::command::PutTags;
 use crate::engine::apply::Apply;
-use crate::error::{MetadataError, Result};
-use crate::model::{ChangeEvent, VersionSelector};
+use crate::error::Result;
+use crate::model::ChangeEvent;
 use crate::objects::lock_key::{BucketRead, LockKey, LockScope, LockedState};
 use crate::objects::lookup::versions;
 use crate::objects::versions::{Edit, KeyChange, Kind};
@@ -25,10 +25,7 @@ impl Apply for PutTags {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let absent = || match self.version {
-            VersionSelector::Current => MetadataError::NoSuchKey,
-            VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
-        };
+        let absent = || self.version.not_found();
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, &self.bucket, None);
         let open = LockKey::new(&self.bucket, &self.key, LockScope::Known);

@@ -245,7 +245,7 @@ pub fn into_sqlite<'a>(
     })
 }
 
-const UPSERT_META: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
+pub(super) const UPSERT_META: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
 /// Expires all leases and unregisters all processes, which have stopped. Lease generations are

@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::embedded::Rows;
 use crate::error::{MetadataError, Result};
+use crate::model::ChangeCursor;
 
 /// A row from either database, optionally without its first columns.
 #[derive(Clone)]
@@ -198,6 +199,14 @@ impl Row {
     /// The blob's id in `column`.
     pub(crate) fn blob(&self, column: usize) -> Result<BlobId> {
         BlobId::try_from(&*self.slice(column)?).map_err(|error| corrupt(column, &error.to_string()))
+    }
+
+    /// Reads a position in the change log from the columns `transaction_id, change_number`.
+    pub(crate) fn change_cursor(&self, first: usize) -> Result<ChangeCursor> {
+        Ok(ChangeCursor {
+            transaction: self.number(first)?,
+            number: self.number(first + 1)?,
+        })
     }
 }
 

@@ -113,10 +113,7 @@ impl ApplyDeadLetterAction {
                 next: None,
             });
         };
-        let last = ChangeCursor {
-            transaction: last.number(0)?,
-            number: last.number(1)?,
-        };
+        let last = last.change_cursor(0)?;
         Ok(ActionResult {
             count: self.range(tx, after, last).await?,
             next: (rows.len() == PAGE).then_some(last),

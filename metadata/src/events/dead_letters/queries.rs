@@ -94,10 +94,7 @@ pub async fn dead_letter_count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterC
 fn read(webhook: &str, row: &Row) -> Result<DeadLetter> {
     Ok(DeadLetter {
         webhook: webhook.to_owned(),
-        cursor: ChangeCursor {
-            transaction: row.number(0)?,
-            number: row.number(1)?,
-        },
+        cursor: row.change_cursor(0)?,
         bucket: BucketId(row.signed(2)?),
         bucket_name: row.text(3)?,
         key: row.bytes(4)?,

@@ -11,7 +11,6 @@ use crate::buckets;
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::identity::SetObjectAcl;
-use crate::model::VersionSelector;
 use crate::objects::heads;
 use crate::objects::lookup::versions;
 use crate::objects::versions::write::{WriteTarget, read_head};
@@ -27,10 +26,7 @@ impl Apply for SetObjectAcl {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let absent = || match self.version {
-            VersionSelector::Current => MetadataError::NoSuchKey,
-            VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
-        };
+        let absent = || self.version.not_found();
         let bucket = buckets::commands::lock_by_id(tx, self.bucket).await?;
         let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
         // The bucket owner's private ACL is in force even while ACLs are disabled, so it needs no

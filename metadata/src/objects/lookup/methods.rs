@@ -3,9 +3,10 @@
 use holdfast_macros::boxed;
 
 use crate::error::Result;
-use crate::handle::{Metadata, run_query, unpack_blob};
+use crate::handle::{Metadata, run_query};
 use crate::model::{BucketId, LocatedSlice, Version};
 use crate::objects::lookup::many;
+use crate::objects::methods::unpack_slice;
 
 /// Many objects at once.
 impl Metadata {
@@ -26,17 +27,10 @@ impl Metadata {
         )?;
         let slices: Vec<Option<LocatedSlice>> = self
             .named(|numbers| {
-                let slices = packed.iter().map(|(_, slice)| {
-                    let Some(slice) = slice else { return Ok(None) };
-                    Ok(Some(LocatedSlice {
-                        start: slice.start,
-                        len: slice.len,
-                        blob_offset: slice.blob_offset,
-                        blob: unpack_blob(numbers, &slice.blob)?,
-                        seal: slice.seal.clone(),
-                    }))
-                });
-                slices.collect()
+                let slices = packed.iter().map(|(_, slice)| slice.as_ref());
+                slices
+                    .map(|slice| slice.map(|it| unpack_slice(numbers, it)).transpose())
+                    .collect()
             })
             .await?;
         let versions = packed.into_iter().map(|(version, _)| version);

@@ -24,7 +24,7 @@ use crate::recovery::journal::{
     FileStore, Position, create_unsynced, newest_epoch, put_in_place, remove_database,
 };
 use crate::recovery::restore_points::rows::{ASYNCHRONOUS_ROW, RESTORED_ROW};
-use crate::recovery::transfer::IS_USED;
+use crate::recovery::transfer::{IS_USED, UPSERT_META};
 use crate::schema;
 
 /// What to restore, and where.
@@ -170,9 +170,6 @@ fn marks(
         (RESTORED_ROW, info.taken_ms.to_string()),
     ]
 }
-
-const UPSERT_META: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
-                   ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
 /// Completes the backup's own record. The image was taken before its length was known, and its
 /// location is the path that it was just read from.

@@ -28,8 +28,9 @@ use serde::{Deserialize, Serialize};
 use sqlx::SqliteConnection;
 
 use super::notice::Notice;
+use crate::cluster::marks;
 use crate::engine::apply::{Apply, json};
-use crate::sql::{Tx, values};
+use crate::sql::Tx;
 
 /// The journal's size as required by the policies, the stored data and the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -190,10 +191,7 @@ impl Apply for Quorums {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> crate::error::Result<()> {
-        let sql = "INSERT INTO meta (name, value) VALUES ($1, $2) \
-                   ON CONFLICT (name) DO UPDATE SET value = excluded.value";
-        tx.execute(sql, values![ROW, &json(self)?]).await?;
-        Ok(())
+        marks::commands::set(tx, ROW, &json(self)?).await
     }
 }
 
