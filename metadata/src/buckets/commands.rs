@@ -92,9 +92,13 @@ impl Apply for CreateBucket {
 }
 
 /// Deletes a bucket that has no versions or delete markers. As on AWS, its open uploads are
-/// aborted.
-pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
-    let (BucketId(bucket), notification) = lock_with_notification(tx, &name).await?;
+/// aborted. Very many or very large uploads are removed in later steps (`expire_uploads`).
+///
+/// # Errors
+/// `NoSuchBucket`, `BucketNotEmpty`.
+#[command]
+pub async fn delete_bucket(tx: &mut Tx<'_>, name: &str) -> Result<()> {
+    let (BucketId(bucket), notification) = lock_with_notification(tx, name).await?;
     let left = tx
         .fetch_one(
             "SELECT sequence FROM versions WHERE bucket_id = $1 LIMIT 1",
@@ -111,28 +115,16 @@ pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
     histories::end_with_bucket(tx, BucketId(bucket)).await?;
     forks::end_with_bucket(tx, BucketId(bucket)).await?;
     release::abort_all(tx, bucket).await?;
-    tx.execute(
+    for sql in [
         "DELETE FROM bucket_settings WHERE bucket_id = $1",
-        values![bucket],
-    )
-    .await?;
-    tx.execute(
         "DELETE FROM lifecycle_rules WHERE bucket_id = $1",
-        values![bucket],
-    )
-    .await?;
-    tx.execute(
         "DELETE FROM reencode_jobs WHERE bucket_id = $1",
-        values![bucket],
-    )
-    .await?;
-    tx.execute(
         "DELETE FROM missed_objectives WHERE bucket_id = $1",
-        values![bucket],
-    )
-    .await?;
+    ] {
+        tx.execute(sql, values![bucket]).await?;
+    }
     crate::events::commands::end(tx, notification).await?;
-    rate_limits::commands::remove(tx, RateLimited::Bucket, &name).await?;
+    rate_limits::commands::remove(tx, RateLimited::Bucket, name).await?;
     tx.execute("DELETE FROM buckets WHERE bucket_id = $1", values![bucket])
         .await?;
     Ok(())
@@ -167,10 +159,15 @@ pub async fn set_versioning(tx: &mut Tx<'_>, name: &str, versioning: Versioning)
     Ok(())
 }
 
-/// Confines a bucket's data to `regions`. An empty list removes the restriction. Fails with
-/// `BucketNotEmpty` if the bucket may have data in a region that would be excluded.
-pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region>) -> Result<()> {
-    let bucket = lock_exclusive(tx, &bucket).await?;
+/// Confines a bucket's bytes to `regions`. An empty list allows any region.
+///
+/// # Errors
+/// `NoSuchBucket`; `BucketNotEmpty` if the bucket may already have bytes elsewhere.
+#[command]
+pub async fn confine_bucket(tx: &mut Tx<'_>, bucket: &str, mut regions: Vec<Region>) -> Result<()> {
+    regions.sort();
+    regions.dedup();
+    let bucket = lock_exclusive(tx, bucket).await?;
     let is_still_allowed = |region: &Region| regions.contains(region);
     let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(is_still_allowed);
     if !regions.is_empty() && !admits_all {

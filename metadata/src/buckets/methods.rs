@@ -6,11 +6,10 @@ use holdfast_identity::AccountId;
 use holdfast_macros::boxed;
 
 use super::queries;
-use crate::buckets::commands::delete_bucket;
 use crate::buckets::settings::SetBucketSetting;
 use crate::command::CreateBucket;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
+use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::identity::NewBucketAccess;
 use crate::model::{Bucket, BucketId};
 
@@ -68,16 +67,6 @@ impl Metadata {
             access: NewBucketAccess::default(),
         })
         .await
-    }
-
-    /// Deletes a bucket that has no versions or delete markers, and aborts its open uploads. Very
-    /// many or very large uploads are removed in later steps (`expire_uploads`).
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `BucketNotEmpty`.
-    #[boxed]
-    pub async fn delete_bucket(&self, name: &str) -> Result<()> {
-        run_command!(self, delete_bucket(name))
     }
 
     /// The bucket of this name.

@@ -4,13 +4,11 @@
 //! An *outcome row* records that a write committed, in case its reply was lost. To *release* an
 //! ended upload or a removed object is to delete its references to blobs, in small batches.
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::buckets;
 use crate::command::{COMPLETED_UPLOAD_RETENTION, OUTCOME_RETENTION, UPLOAD_EXPIRY};
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
 use crate::objects::versions::dating::LifecycleSchedule;
@@ -24,51 +22,44 @@ use crate::uploads::release;
 /// summed.
 const MAX_ABORTS_PER_CALL: usize = 16;
 
-/// Aborts abandoned uploads, releases the rows left by ended uploads and removed objects, and
-/// deletes the records of uploads that ended long ago.
-pub(crate) struct ExpireUploads {
-    pub(crate) limit: usize,
-}
-
-#[boxed]
-impl Apply for ExpireUploads {
-    type Outcome = u64;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        let now_ms = tx.trusted_ms();
-        let before_ms = now_ms.saturating_sub(UPLOAD_EXPIRY.as_millis() as u64);
-        let old = self.lock_idle_uploads(tx, before_ms).await?;
-        let mut abandoned = Vec::new();
-        for upload in &old {
-            let active_ms = last_active_ms(tx, upload).await?;
-            if active_ms > before_ms {
-                // The upload is still in use, so record its last activity. UploadPart does not do
-                // this itself, because concurrent parts would contend for the row.
-                let sql = "UPDATE uploads SET since_ms = $2 WHERE upload_id = $1";
-                tx.execute(sql, values![upload, active_ms]).await?;
-            } else {
-                release::end(tx, upload).await?;
-                abandoned.push(*upload);
-            }
+/// Aborts abandoned uploads, removes the next rows left by ended uploads and removed objects,
+/// and deletes the records of uploads that ended long ago. Returns the number of uploads
+/// processed. More work may remain unless that is 0.
+#[command]
+pub async fn expire_uploads(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
+    let now_ms = tx.trusted_ms();
+    let before_ms = now_ms.saturating_sub(UPLOAD_EXPIRY.as_millis() as u64);
+    let old = lock_idle_uploads(tx, limit, before_ms).await?;
+    let mut abandoned = Vec::new();
+    for upload in &old {
+        let active_ms = last_active_ms(tx, upload).await?;
+        if active_ms > before_ms {
+            // The upload is still in use, so record its last activity. UploadPart does not do
+            // this itself, because concurrent parts would contend for the row.
+            let sql = "UPDATE uploads SET since_ms = $2 WHERE upload_id = $1";
+            tx.execute(sql, values![upload, active_ms]).await?;
+        } else {
+            release::end(tx, upload).await?;
+            abandoned.push(*upload);
         }
-        let row_budget = release::release_each(tx, &abandoned, ROWS_AT_ONCE).await?;
-        let released = release::step(tx, row_budget).await?;
-        let ended_before = now_ms.saturating_sub(COMPLETED_UPLOAD_RETENTION.as_millis() as u64);
-        let mut forgotten = 0;
-        for state in ["completed", "aborted"] {
-            forgotten += groups::table::forget(tx, state, ended_before, self.limit).await?;
-            forgotten += tx
-                .execute(
-                    "DELETE FROM uploads WHERE upload_id IN (SELECT upload_id FROM uploads \
-                     WHERE state = $1 AND since_ms > 0 AND since_ms <= $2 \
-                     ORDER BY since_ms LIMIT $3) AND NOT EXISTS \
-                     (SELECT 1 FROM group_writes WHERE group_id = uploads.upload_id)",
-                    values![state, ended_before, self.limit],
-                )
-                .await?;
-        }
-        Ok(old.len() as u64 + released + forgotten)
     }
+    let row_budget = release::release_each(tx, &abandoned, ROWS_AT_ONCE).await?;
+    let released = release::step(tx, row_budget).await?;
+    let ended_before = now_ms.saturating_sub(COMPLETED_UPLOAD_RETENTION.as_millis() as u64);
+    let mut forgotten = 0;
+    for state in ["completed", "aborted"] {
+        forgotten += groups::table::forget(tx, state, ended_before, limit).await?;
+        forgotten += tx
+            .execute(
+                "DELETE FROM uploads WHERE upload_id IN (SELECT upload_id FROM uploads \
+                 WHERE state = $1 AND since_ms > 0 AND since_ms <= $2 \
+                 ORDER BY since_ms LIMIT $3) AND NOT EXISTS \
+                 (SELECT 1 FROM group_writes WHERE group_id = uploads.upload_id)",
+                values![state, ended_before, limit],
+            )
+            .await?;
+    }
+    Ok(old.len() as u64 + released + forgotten)
 }
 
 /// The query for open uploads that are not known to have been active since `$1`.
@@ -79,22 +70,20 @@ macro_rules! old {
     };
 }
 
-impl ExpireUploads {
-    /// Locks the next uploads that may be abandoned.
-    async fn lock_idle_uploads(&self, tx: &mut Tx<'_>, before_ms: u64) -> Result<Vec<Uuid>> {
-        let values = values![before_ms, self.limit.min(MAX_ABORTS_PER_CALL)];
-        let found = ids(&tx.fetch(old!(), values).await?)?;
-        if found.is_empty() || tx.dialect() == Dialect::Sqlite {
-            return Ok(found);
-        }
-        // Other transactions may have ended some of these uploads, or may be adding a part.
-        let mut reads = Reads::new();
-        reads.extend(found.iter().map(locks::exclusive_upload));
-        let still_idle = reads.add(Statement::new(concat!(old!(), " FOR UPDATE"), values));
-        let mut still_idle = ids(&tx.fetch_batch(&reads).await?.take(still_idle))?;
-        still_idle.retain(|upload| found.contains(upload));
-        Ok(still_idle)
+/// Locks the next uploads that may be abandoned.
+async fn lock_idle_uploads(tx: &mut Tx<'_>, limit: usize, before_ms: u64) -> Result<Vec<Uuid>> {
+    let values = values![before_ms, limit.min(MAX_ABORTS_PER_CALL)];
+    let found = ids(&tx.fetch(old!(), values).await?)?;
+    if found.is_empty() || tx.dialect() == Dialect::Sqlite {
+        return Ok(found);
     }
+    // Other transactions may have ended some of these uploads, or may be adding a part.
+    let mut reads = Reads::new();
+    reads.extend(found.iter().map(locks::exclusive_upload));
+    let still_idle = reads.add(Statement::new(concat!(old!(), " FOR UPDATE"), values));
+    let mut still_idle = ids(&tx.fetch_batch(&reads).await?.take(still_idle))?;
+    still_idle.retain(|upload| found.contains(upload));
+    Ok(still_idle)
 }
 
 /// Returns when a locked upload got its last part, or 0. Returns the current time if a lifecycle

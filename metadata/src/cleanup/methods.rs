@@ -13,15 +13,11 @@ use uuid::Uuid;
 
 use super::queries;
 use crate::buckets::quota::fold::fold_usage;
-use crate::cleanup::expiry::ExpireUploads;
 use crate::cleanup::sweep::{BeginSweeps, PackedSweepOutcome};
 use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
-use crate::model::{
-    Change, ChangeCursor, Debt, Garbage, MAX_COUNTED_ROWS, OpId, Reclaimed, Totals,
-};
-use crate::objects::heads::reclaim::ReclaimHeads;
+use crate::model::{Change, ChangeCursor, Debt, Garbage, MAX_COUNTED_ROWS, OpId, Totals};
 use crate::objects::outcomes::{Condemn, Resolve};
 use crate::placement::debts;
 use crate::placement::drive_numbers::DriveNumbers;
@@ -83,21 +79,6 @@ impl Metadata {
         )
     }
 
-    /// The blobs of the garbage from `first` to `last` that belonged to one of `versions`.
-    #[boxed]
-    pub async fn garbage_of_versions(
-        &self,
-        first: &Garbage,
-        last: &Garbage,
-        versions: &BTreeSet<Uuid>,
-    ) -> Result<BTreeSet<BlobId>> {
-        let rows = run_query!(self.reader, queries::garbage_owners(first, last))?;
-        let rows = rows
-            .into_iter()
-            .filter(|(_, owner)| versions.contains(owner));
-        Ok(rows.map(|(blob, _)| blob).collect())
-    }
-
     /// Tries to declare a blob dead, so that its fragments can be deleted. `Dead` is permanent, and
     /// is returned again until the sweep is finished. `Referenced` means that the blob is still
     /// referenced, or that its garbage is not due yet.
@@ -155,21 +136,6 @@ impl Metadata {
     #[boxed]
     pub async fn condemn(&self, blob: BlobId) -> Result<CondemnOutcome> {
         self.without_assumption().run(Condemn(blob)).await
-    }
-
-    /// Aborts abandoned uploads, removes the next rows left by ended uploads and removed objects,
-    /// and deletes the records of uploads that ended long ago. Returns the number of uploads
-    /// processed. More work may remain unless that is 0.
-    #[boxed]
-    pub async fn expire_uploads(&self, limit: usize) -> Result<u64> {
-        self.run(ExpireUploads { limit }).await
-    }
-
-    /// Takes one step towards deleting the rows that deleted keys leave behind.
-    #[boxed]
-    pub async fn reclaim_heads(&self, limit: usize) -> Result<Reclaimed> {
-        let limit = limit.clamp(1, MAX_ROWS);
-        self.run(ReclaimHeads { limit }).await
     }
 
     /// Folds appended usage deltas into the totals. Returns their number.

@@ -9,6 +9,7 @@ use holdfast_metadata_macros::query;
 use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, DriveId, FragmentId, Region};
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::horizon;
@@ -62,13 +63,14 @@ pub(crate) async fn due_garbage(
         .collect()
 }
 
-/// Returns each garbage blob from `first` to `last`, paired with each version or part that it
-/// belonged to.
-pub(crate) async fn garbage_owners(
+/// The blobs of the garbage from `first` to `last` that belonged to one of `versions`.
+#[query]
+pub async fn garbage_of_versions(
     tx: &mut Tx<'_>,
     first: &Garbage,
     last: &Garbage,
-) -> Result<Vec<(BlobId, Uuid)>> {
+    versions: &BTreeSet<Uuid>,
+) -> Result<BTreeSet<BlobId>> {
     let rows = tx
         .fetch(
             "SELECT blob_id, owner FROM garbage \
@@ -81,9 +83,12 @@ pub(crate) async fn garbage_owners(
             ],
         )
         .await?;
-    rows.iter()
-        .map(|row| Ok((row.blob(0)?, row.uuid(1)?)))
-        .collect()
+    let mut blobs = BTreeSet::new();
+    for row in &rows {
+        let (blob, owner) = (row.blob(0)?, row.uuid(1)?);
+        blobs.extend(versions.contains(&owner).then_some(blob));
+    }
+    Ok(blobs)
 }
 
 /// Returns the strays on a drive that are due, in order, starting after `after`.
@@ -196,10 +201,7 @@ pub(crate) async fn changes(
 fn read_change(row: &Row) -> Result<Change> {
     let storage_class = row.optional_text(15)?;
     Ok(Change {
-        cursor: ChangeCursor {
-            transaction: row.number(0)?,
-            number: row.number(1)?,
-        },
+        cursor: row.change_cursor(0)?,
         bucket: BucketId(row.signed(2)?),
         key: row.bytes(3)?,
         sequence: row.number(4)?,

@@ -6,6 +6,7 @@
 //! counted.
 
 use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
@@ -14,25 +15,17 @@ use crate::links::queue;
 use crate::model::ChangeCursor;
 use crate::sql::{Row, Tx, oldest_running, values};
 
-/// Advances a consumer's position. The position never moves backwards.
-pub(crate) struct AdvanceConsumer {
-    pub(crate) consumer: String,
-    pub(crate) cursor: ChangeCursor,
-}
-
-#[boxed]
-impl Apply for AdvanceConsumer {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.execute(
-            "UPDATE change_consumers SET transaction_id = $2, change_number = $3 \
-             WHERE name = $1 AND (transaction_id, change_number) < ($2, $3)",
-            values![&self.consumer, self.cursor.transaction, self.cursor.number],
-        )
-        .await?;
-        Ok(())
-    }
+/// Records that a consumer has processed all changes up to `cursor`. Its position never moves
+/// back.
+#[command]
+pub async fn advance_consumer(tx: &mut Tx<'_>, consumer: &str, cursor: ChangeCursor) -> Result<()> {
+    tx.execute(
+        "UPDATE change_consumers SET transaction_id = $2, change_number = $3 \
+         WHERE name = $1 AND (transaction_id, change_number) < ($2, $3)",
+        values![consumer, cursor.transaction, cursor.number],
+    )
+    .await?;
+    Ok(())
 }
 
 /// Deletes up to `limit` rows of the change log that all consumers have passed or that exceed its
@@ -152,10 +145,7 @@ impl TrimChanges {
 
 fn read_row_age(row: &Row) -> Result<LogRowAge> {
     Ok(LogRowAge {
-        cursor: ChangeCursor {
-            transaction: row.number(0)?,
-            number: row.number(1)?,
-        },
+        cursor: row.change_cursor(0)?,
         at_ms: row.number(2)?,
     })
 }
@@ -191,10 +181,7 @@ async fn skip_consumers_to(tx: &mut Tx<'_>, to: ChangeCursor) -> Result<Vec<Chan
 pub(crate) fn read_consumer(row: &Row) -> Result<ChangeConsumer> {
     Ok(ChangeConsumer {
         name: row.text(0)?,
-        cursor: ChangeCursor {
-            transaction: row.number(1)?,
-            number: row.number(2)?,
-        },
+        cursor: row.change_cursor(1)?,
         skipped: row.number(3)?,
         skipped_ms: row.optional_small(4)?,
     })

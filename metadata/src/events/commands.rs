@@ -5,11 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 
 use crate::buckets;
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::events::{NotificationRule, Webhook, webhook_consumer};
 use crate::model::BucketId;
@@ -92,58 +90,53 @@ pub async fn delete_webhook(tx: &mut Tx<'_>, name: &str) -> Result<Option<String
     Ok(None)
 }
 
-/// Replaces or removes the notification rules of a bucket.
-pub(crate) struct SetNotifications {
-    pub(crate) bucket: String,
-    pub(crate) rules: Vec<NotificationRule>,
-    /// If set, each webhook gets a test message with this request id.
-    pub(crate) test: Option<String>,
-}
-
-#[boxed]
-impl Apply for SetNotifications {
-    /// The webhooks that do not exist. If there are any, nothing was changed.
-    type Outcome = Vec<String>;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<String>> {
-        let (BucketId(bucket), old) =
-            buckets::commands::lock_with_notification(tx, &self.bucket).await?;
-        let webhooks: BTreeSet<&str> = self
-            .rules
-            .iter()
-            .map(|rule| rule.webhook.as_str())
-            .collect();
-        let numbers = lock_webhooks(tx, &webhooks).await?;
-        let missing = |webhook: &&&str| !numbers.contains_key(**webhook);
-        let missing: Vec<String> = webhooks
-            .iter()
-            .filter(missing)
-            .map(|webhook| (*webhook).to_owned())
-            .collect();
-        if !missing.is_empty() {
-            return Ok(missing);
-        }
-        end(tx, old).await?;
-        let number = self.begin(tx, bucket, &numbers).await?;
-        tx.execute(
-            "UPDATE buckets SET notification = $2 WHERE bucket_id = $1",
-            values![bucket, number],
-        )
-        .await?;
-        if let Some(request_id) = &self.test {
-            let now_ms = tx.now_ms();
-            for (webhook, number) in numbers {
-                let consumer = webhook_consumer(webhook, number);
-                tx.execute(
-                    "INSERT INTO webhook_messages (webhook, bucket_name, request_id, at_ms) \
-                     VALUES ($1, $2, $3, $4)",
-                    values![&consumer, &self.bucket, request_id, now_ms],
-                )
-                .await?;
-            }
-        }
-        Ok(Vec::new())
+/// Replaces or removes a bucket's notification rules. The new rules apply to every change
+/// committed after this call returns, and to no change committed before it began. If `test` is
+/// set, each webhook gets a test message with that request id.
+///
+/// Returns the webhooks that do not exist. If there are any, nothing was changed.
+///
+/// # Errors
+/// `NoSuchBucket`.
+#[command]
+pub async fn set_notifications(
+    tx: &mut Tx<'_>,
+    name: &str,
+    rules: Vec<NotificationRule>,
+    test: Option<String>,
+) -> Result<Vec<String>> {
+    let (BucketId(bucket), old) = buckets::commands::lock_with_notification(tx, name).await?;
+    let webhooks: BTreeSet<&str> = rules.iter().map(|rule| rule.webhook.as_str()).collect();
+    let numbers = lock_webhooks(tx, &webhooks).await?;
+    let missing = |webhook: &&&str| !numbers.contains_key(**webhook);
+    let missing: Vec<String> = webhooks
+        .iter()
+        .filter(missing)
+        .map(|webhook| (*webhook).to_owned())
+        .collect();
+    if !missing.is_empty() {
+        return Ok(missing);
     }
+    end(tx, old).await?;
+    let number = begin(tx, name, &rules, bucket, &numbers).await?;
+    tx.execute(
+        "UPDATE buckets SET notification = $2 WHERE bucket_id = $1",
+        values![bucket, number],
+    )
+    .await?;
+    if let Some(request_id) = &test {
+        let now_ms = tx.now_ms();
+        for (webhook, number) in numbers {
+            let consumer = webhook_consumer(webhook, number);
+            tx.execute(
+                "INSERT INTO webhook_messages (webhook, bucket_name, request_id, at_ms) \
+                 VALUES ($1, $2, $3, $4)",
+                values![&consumer, name, request_id, now_ms],
+            )
+            .await?;
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// Webhook numbers by name.
@@ -166,35 +159,39 @@ async fn lock_webhooks<'w>(tx: &mut Tx<'_>, webhooks: &BTreeSet<&'w str>) -> Res
     Ok(numbers)
 }
 
-impl SetNotifications {
-    /// Stores the new rules and returns their number, or 0 if there are no rules.
-    async fn begin(&self, tx: &mut Tx<'_>, bucket: i64, numbers: &Numbers<'_>) -> Result<i64> {
-        if self.rules.is_empty() {
-            return Ok(0);
-        }
-        let mut rules = self.rules.clone();
-        for rule in &mut rules {
-            rule.webhook_number = numbers.get(rule.webhook.as_str()).copied().unwrap_or(0);
-        }
-        let rules = crate::engine::apply::json(&rules)?;
-        let row = tx
-            .fetch_one(
-                "INSERT INTO notifications (bucket_id, bucket_name, rules) VALUES ($1, $2, $3) \
-                 RETURNING notification_number",
-                values![bucket, &self.bucket, &rules],
-            )
-            .await?;
-        let row = row.ok_or_else(|| MetadataError::Corrupt("no number of rules".to_owned()))?;
-        let number = row.signed(0)?;
-        for webhook in numbers.keys() {
-            tx.execute(
-                "INSERT INTO notification_uses (webhook, notification_number) VALUES ($1, $2)",
-                values![*webhook, number],
-            )
-            .await?;
-        }
-        Ok(number)
+/// Stores the new rules and returns their number, or 0 if there are no rules.
+async fn begin(
+    tx: &mut Tx<'_>,
+    name: &str,
+    rules: &[NotificationRule],
+    bucket: i64,
+    numbers: &Numbers<'_>,
+) -> Result<i64> {
+    if rules.is_empty() {
+        return Ok(0);
     }
+    let mut rules = rules.to_vec();
+    for rule in &mut rules {
+        rule.webhook_number = numbers.get(rule.webhook.as_str()).copied().unwrap_or(0);
+    }
+    let rules = crate::engine::apply::json(&rules)?;
+    let row = tx
+        .fetch_one(
+            "INSERT INTO notifications (bucket_id, bucket_name, rules) VALUES ($1, $2, $3) \
+             RETURNING notification_number",
+            values![bucket, name, &rules],
+        )
+        .await?;
+    let row = row.ok_or_else(|| MetadataError::Corrupt("no number of rules".to_owned()))?;
+    let number = row.signed(0)?;
+    for webhook in numbers.keys() {
+        tx.execute(
+            "INSERT INTO notification_uses (webhook, notification_number) VALUES ($1, $2)",
+            values![*webhook, number],
+        )
+        .await?;
+    }
+    Ok(number)
 }
 
 /// Records that no more changes will be committed under these rules. The caller holds the bucket's

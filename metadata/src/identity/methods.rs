@@ -47,10 +47,6 @@ impl Metadata {
         self.account_by(AccountBy::Name(name)).await
     }
 
-    async fn account_by(&self, by: AccountBy<'_>) -> Result<Option<AccountRecord>> {
-        run_query!(self.reader(Lookup), reads::account_by(by))
-    }
-
     /// The user, group or managed policy with this name.
     pub async fn iam_by_name<T: IamEntity>(
         &self,

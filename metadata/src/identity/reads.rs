@@ -79,7 +79,8 @@ fn read_account(row: &Row) -> Result<AccountRecord> {
     })
 }
 
-pub(crate) async fn account_by(
+#[query(lookup)]
+pub(super) async fn account_by(
     tx: &mut Tx<'_>,
     by: AccountBy<'_>,
 ) -> Result<Option<AccountRecord>> {

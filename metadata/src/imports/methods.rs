@@ -10,7 +10,6 @@ use crate::command::Published;
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_query};
 use crate::imports::jobs;
-use crate::imports::place::Retract;
 use crate::imports::seen::Relabel;
 use crate::imports::{ImportPhase, Pass, SourceState};
 use crate::links::routes;
@@ -90,11 +89,5 @@ impl Metadata {
             }
         }
         Ok(())
-    }
-
-    /// Removes an imported version that the source has deleted.
-    #[boxed]
-    pub async fn retract_imported(&self, version: &Version) -> Result<()> {
-        self.run(Retract(version.clone())).await
     }
 }

@@ -4,14 +4,12 @@
 //! must sort below every local write. They therefore get descending sequences from a reserved low
 //! range.
 
-use holdfast_macros::boxed;
-use holdfast_metadata_macros::query;
+use holdfast_metadata_macros::{command, query};
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::overrides;
 use crate::buckets;
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{
     BucketLock, LockState, RetentionMode, Version, VersionId, VersionSelector, Versioning,
@@ -168,43 +166,36 @@ async fn remove(
 }
 
 /// Removes an imported version that the source has deleted, unless a client has changed it here.
-pub(crate) struct Retract(pub(crate) Version);
-
-#[boxed]
-impl Apply for Retract {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let Version {
-            bucket,
-            key,
-            version_id,
-            uid,
-            ..
-        } = &self.0;
-        let bucket = buckets::commands::lock_by_id(tx, *bucket)
-            .await?
-            .filter(|it| it.mode.is_importing());
-        let bucket = bucket.ok_or(MetadataError::SourceChanged)?;
-        let head = write::lock_key(tx, bucket.id, key).await?;
-        match write::exact(tx, bucket.id, key, version_id).await? {
-            Some(found)
-                if found.uid == *uid
-                    && !overrides::exists(tx, bucket.id, key, &version_id.0).await? =>
-            {
-                remove(
-                    tx,
-                    WriteTarget {
-                        bucket: &bucket,
-                        key,
-                        head,
-                    },
-                    found,
-                )
-                .await
-            }
-            _ => Err(MetadataError::SourceChanged),
+#[command(keeps_settings)]
+pub async fn retract_imported(tx: &mut Tx<'_>, version: &Version) -> Result<()> {
+    let Version {
+        bucket,
+        key,
+        version_id,
+        uid,
+        ..
+    } = version;
+    let bucket = buckets::commands::lock_by_id(tx, *bucket)
+        .await?
+        .filter(|it| it.mode.is_importing());
+    let bucket = bucket.ok_or(MetadataError::SourceChanged)?;
+    let head = write::lock_key(tx, bucket.id, key).await?;
+    match write::exact(tx, bucket.id, key, version_id).await? {
+        Some(found)
+            if found.uid == *uid
+                && !overrides::exists(tx, bucket.id, key, &version_id.0).await? =>
+        {
+            remove(
+                tx,
+                WriteTarget {
+                    bucket: &bucket,
+                    key,
+                    head,
+                },
+                found,
+            )
+            .await
         }
+        _ => Err(MetadataError::SourceChanged),
     }
 }

@@ -11,9 +11,9 @@ use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
-use crate::links::queue::{self, EnqueueChanges};
+use crate::links::queue;
 use crate::links::registry::{self, put_link};
-use crate::links::routes::{self, Prune};
+use crate::links::routes;
 use crate::links::{Link, LinkSettings};
 use crate::model::Version;
 use crate::regions::copying;
@@ -42,13 +42,13 @@ impl Metadata {
     /// whether more may follow.
     #[boxed]
     pub async fn enqueue_route_changes(&self) -> Result<bool> {
-        Ok(run_query!(self.reader, queue::has_changes())? && self.run(EnqueueChanges).await?)
+        Ok(run_query!(self.reader, queue::has_changes())? && self.enqueue_next_changes().await?)
     }
 
     /// Deletes some rows of removed routes and old conflicts. Returns whether more may follow.
     #[boxed]
     pub async fn prune_routes(&self) -> Result<bool> {
         Ok(run_query!(self.reader, routes::needs_pruning())?
-            && self.run(Prune).await.map(|()| true)?)
+            && self.prune_route_rows().await.map(|()| true)?)
     }
 }

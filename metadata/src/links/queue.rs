@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use holdfast_runtime::Backoff;
 use holdfast_types::mutant::{self, Mutant};
@@ -22,9 +21,10 @@ use super::extra_keys::LISTING_PREFIX;
 use super::routes;
 use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
 use crate::cleanup;
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
-use crate::events::change_log::{AdvanceConsumer, read_consumer};
+use crate::events::change_log::advance_consumer;
+use crate::events::queries::change_consumer;
 use crate::events::{self, ChangeConsumer};
 use crate::model::{BucketId, Change, ChangeCursor, Version};
 use crate::objects::lookup::versions;
@@ -46,19 +46,10 @@ const RECHECK_SPACING_MS: u64 = 1000;
 /// visit can thus tell which of the two happened meanwhile.
 const COMPARISON_STEP: u64 = 1 << 32;
 
-async fn consumer(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
-    let sql = "SELECT name, transaction_id, change_number, skipped, skipped_ms FROM change_consumers \
-               WHERE name = $1";
-    tx.fetch_one(sql, values![CONSUMER])
-        .await?
-        .as_ref()
-        .map(read_consumer)
-        .transpose()
-}
-
 /// Returns the consumer, or `None` if changes may have been missed.
 async fn consumer_without_gap(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
-    Ok(consumer(tx).await?.filter(|it| it.skipped_ms.is_none()))
+    let consumer = change_consumer(tx, CONSUMER).await?;
+    Ok(consumer.filter(|it| it.skipped_ms.is_none()))
 }
 
 pub(super) async fn has_missed_changes(tx: &mut Tx<'_>) -> Result<bool> {
@@ -75,29 +66,17 @@ pub(crate) async fn has_changes(tx: &mut Tx<'_>) -> Result<bool> {
 }
 
 /// Queues the keys of the next changes. Returns whether more may follow.
-pub(crate) struct EnqueueChanges;
-
-#[boxed]
-impl Apply for EnqueueChanges {
-    type Outcome = bool;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let Some(consumer) = consumer_without_gap(tx).await? else {
-            return resynchronize(tx).await.map(|()| true);
-        };
-        let changes = cleanup::queries::changes(tx, consumer.cursor, BATCH_ROWS).await?;
-        enqueue_changes(tx, &changes, |_| true).await?;
-        if let Some(last) = changes.last() {
-            AdvanceConsumer {
-                consumer: consumer.name,
-                cursor: last.cursor,
-            }
-            .apply(tx)
-            .await?;
-        }
-        Ok(changes.len() == BATCH_ROWS)
+#[command(keeps_settings)]
+pub(super) async fn enqueue_next_changes(tx: &mut Tx<'_>) -> Result<bool> {
+    let Some(consumer) = consumer_without_gap(tx).await? else {
+        return resynchronize(tx).await.map(|()| true);
+    };
+    let changes = cleanup::queries::changes(tx, consumer.cursor, BATCH_ROWS).await?;
+    enqueue_changes(tx, &changes, |_| true).await?;
+    if let Some(last) = changes.last() {
+        advance_consumer(tx, &consumer.name, last.cursor).await?;
     }
+    Ok(changes.len() == BATCH_ROWS)
 }
 
 /// Called before the change log is trimmed up to `last`. Queues the unread changes up to there, at
@@ -110,7 +89,8 @@ pub(crate) async fn enqueue_mirror_changes(
     last: ChangeCursor,
     limit: usize,
 ) -> Result<()> {
-    let Some(consumer) = consumer(tx).await?.filter(|it| it.cursor < last) else {
+    let consumer = change_consumer(tx, CONSUMER).await?;
+    let Some(consumer) = consumer.filter(|it| it.cursor < last) else {
         return Ok(());
     };
     let mut changes = cleanup::queries::changes(tx, consumer.cursor, limit).await?;

@@ -4,15 +4,13 @@
 //! which that bucket may be. A *plan* is a route's destination and rules. A *comparison* queues all
 //! keys of a route.
 
-use holdfast_macros::boxed;
-use holdfast_metadata_macros::command;
-use holdfast_metadata_macros::query;
+use holdfast_metadata_macros::{command, query};
 use uuid::Uuid;
 
 use super::queue::CONSUMER;
 use super::{Comparison, Route, RoutePlan, registry, starts};
 use crate::buckets::mode::Capability;
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::events;
 use crate::model::{Bucket, BucketId, Versioning};
@@ -219,37 +217,31 @@ pub(crate) async fn needs_pruning(tx: &mut Tx<'_>) -> Result<bool> {
 }
 
 /// Deletes some old conflicts, and some rows of a removed route.
-pub(crate) struct Prune;
-
-#[boxed]
-impl Apply for Prune {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let sql = "DELETE FROM link_conflicts WHERE (bucket_id, uid) IN \
-                   (SELECT bucket_id, uid FROM link_conflicts WHERE at_ms < $1 ORDER BY at_ms LIMIT 500)";
-        let oldest_ms = tx.trusted_ms().saturating_sub(CONFLICT_AGE_MS);
-        tx.execute(sql, values![oldest_ms]).await?;
-        let sql = "SELECT route_id FROM link_routes WHERE bucket_id IS NULL LIMIT 1";
-        let Some(row) = tx.fetch_one(sql, values![]).await? else {
-            return Ok(());
-        };
-        let id = row.uuid(0)?;
-        for sql in [
-            "DELETE FROM link_queue WHERE route_id = $1 AND key IN \
-             (SELECT key FROM link_queue WHERE route_id = $1 ORDER BY key LIMIT 500)",
-            "DELETE FROM link_receipts WHERE route_id = $1 AND (key, uid) IN \
-             (SELECT key, uid FROM link_receipts WHERE route_id = $1 ORDER BY key, uid LIMIT 500)",
-            "DELETE FROM link_differences WHERE route_id = $1 AND (bucket_id, subject) IN \
-             (SELECT bucket_id, subject FROM link_differences WHERE route_id = $1 ORDER BY bucket_id, subject LIMIT 500)",
-            "DELETE FROM link_routes WHERE route_id = $1",
-        ] {
-            if tx.execute(sql, values![&id]).await? > 0 {
-                break;
-            }
+#[command(keeps_settings)]
+pub(super) async fn prune_route_rows(tx: &mut Tx<'_>) -> Result<()> {
+    let sql = "DELETE FROM link_conflicts WHERE (bucket_id, uid) IN \
+               (SELECT bucket_id, uid FROM link_conflicts WHERE at_ms < $1 ORDER BY at_ms LIMIT 500)";
+    let oldest_ms = tx.trusted_ms().saturating_sub(CONFLICT_AGE_MS);
+    tx.execute(sql, values![oldest_ms]).await?;
+    let sql = "SELECT route_id FROM link_routes WHERE bucket_id IS NULL LIMIT 1";
+    let Some(row) = tx.fetch_one(sql, values![]).await? else {
+        return Ok(());
+    };
+    let id = row.uuid(0)?;
+    for sql in [
+        "DELETE FROM link_queue WHERE route_id = $1 AND key IN \
+         (SELECT key FROM link_queue WHERE route_id = $1 ORDER BY key LIMIT 500)",
+        "DELETE FROM link_receipts WHERE route_id = $1 AND (key, uid) IN \
+         (SELECT key, uid FROM link_receipts WHERE route_id = $1 ORDER BY key, uid LIMIT 500)",
+        "DELETE FROM link_differences WHERE route_id = $1 AND (bucket_id, subject) IN \
+         (SELECT bucket_id, subject FROM link_differences WHERE route_id = $1 ORDER BY bucket_id, subject LIMIT 500)",
+        "DELETE FROM link_routes WHERE route_id = $1",
+    ] {
+        if tx.execute(sql, values![&id]).await? > 0 {
+            break;
         }
-        let sql = "DELETE FROM change_consumers WHERE name = $1 AND NOT EXISTS (SELECT 1 FROM link_routes)";
-        tx.execute(sql, values![CONSUMER]).await.map(drop)
     }
+    let sql =
+        "DELETE FROM change_consumers WHERE name = $1 AND NOT EXISTS (SELECT 1 FROM link_routes)";
+    tx.execute(sql, values![CONSUMER]).await.map(drop)
 }

@@ -139,11 +139,14 @@ pub(crate) fn scan_setting(region: &Region) -> String {
     format!("{SCAN}/{region}")
 }
 
-pub(crate) async fn scan(tx: &mut Tx<'_>, region: &Region) -> Result<Scan> {
+/// This region's progress in the scan for underprotected blobs.
+#[query]
+pub async fn protection_scan(tx: &mut Tx<'_>) -> Result<Scan> {
     if settings::queries::setting(tx, SCAN).await?.is_none() {
         return Ok(Scan::Done);
     }
-    let Some(saved) = settings::queries::setting(tx, &scan_setting(region)).await? else {
+    let name = scan_setting(&tx.region);
+    let Some(saved) = settings::queries::setting(tx, &name).await? else {
         return Ok(Scan::Due);
     };
     serde_json::from_str(&saved).map_err(|error| MetadataError::Corrupt(error.to_string()))
@@ -171,7 +174,7 @@ pub async fn underprotected(tx: &mut Tx<'_>) -> Result<Underprotected> {
     let region = &tx.region.clone();
     let mut found = Underprotected::default();
     // Check the scan before counting, because the scan queues its last blobs before it finishes.
-    if scan(tx, region).await? != Scan::Done {
+    if protection_scan(tx).await? != Scan::Done {
         for row in tx.fetch("SELECT detail FROM policies", values![]).await? {
             for scheme in row.json::<Policy>(0)?.schemes_in(region) {
                 found.unchecked_below_parity = found.unchecked_below_parity.max(scheme.layout.m());

@@ -98,37 +98,34 @@ pub async fn set_safe_points(tx: &mut Tx<'_>, bucket: &str, are_on: bool) -> Res
 
 /// Declares a region down or up. Declaring it up fails with `SourceChanged` while a bucket still
 /// waives it.
-pub(crate) struct SetRegionState(pub(crate) Region, pub(crate) RegionState);
-
-#[boxed]
-impl Apply for SetRegionState {
-    type Outcome = ();
-    const SHAPES_NEW_BYTES: bool = true;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (Self(region, state), now_ms) = (self, tx.now_ms());
-        if *state == RegionState::Down {
-            tx.execute(
-                "INSERT INTO regions_down (name, since_ms) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
-                values![region.as_str(), now_ms],
-            )
-            .await?;
-            return Ok(());
-        }
+#[command(shapes_new_bytes)]
+pub(crate) async fn set_region_state(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    state: RegionState,
+) -> Result<()> {
+    let now_ms = tx.now_ms();
+    if state == RegionState::Down {
         tx.execute(
-            "DELETE FROM regions_down WHERE name = $1",
-            values![region.as_str()],
+            "INSERT INTO regions_down (name, since_ms) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
+            values![region.as_str(), now_ms],
         )
         .await?;
-        let buckets = crate::buckets::queries::buckets_with_replication(tx).await?;
-        if buckets
-            .iter()
-            .any(|it| it.replication.waived.contains(region))
-        {
-            return Err(MetadataError::SourceChanged);
-        }
-        Ok(())
+        return Ok(());
     }
+    tx.execute(
+        "DELETE FROM regions_down WHERE name = $1",
+        values![region.as_str()],
+    )
+    .await?;
+    let buckets = crate::buckets::queries::buckets_with_replication(tx).await?;
+    if buckets
+        .iter()
+        .any(|it| it.replication.waived.contains(region))
+    {
+        return Err(MetadataError::SourceChanged);
+    }
+    Ok(())
 }
 
 /// Returns since when a region is down, and locks the row so that it stays down until the

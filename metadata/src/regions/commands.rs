@@ -5,7 +5,6 @@
 //! *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full copy*
 //! that a policy requires.
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, Region};
 
@@ -13,14 +12,13 @@ use super::backfill;
 use crate::buckets;
 use crate::cluster::drives::queries as duty_queries;
 use crate::cluster::settings;
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::objects::locks;
 use crate::placement::{blob_list, blobs};
 use crate::regions::copying::table::CopyPlan;
 use crate::regions::copying::{self, attempts};
-use crate::regions::{CopyPriority, StoredBytes, demand};
+use crate::regions::{CommitRequirement, CopyPriority, demand};
 use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 
@@ -69,26 +67,32 @@ pub async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
 }
 
 /// Queues copies that a request is waiting for, before the bytes are committed as a version.
-pub(crate) struct QueueAwaitedCopies(pub(crate) Vec<(CopyPlan, StoredBytes)>);
-
-#[boxed]
-impl Apply for QueueAwaitedCopies {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        copying::table::queue_all(tx, &self.0, CopyPriority::Awaited).await
-    }
+#[command]
+pub async fn queue_awaited_copies(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    requirements: &[CommitRequirement],
+) -> Result<()> {
+    let debt = |requirement: &CommitRequirement| {
+        let plan = CopyPlan {
+            bucket,
+            policy: requirement.policy.clone(),
+            to: requirement.destinations.clone(),
+            class: None,
+        };
+        (plan, requirement.bytes)
+    };
+    let debts: Vec<_> = requirements.iter().map(debt).collect();
+    copying::table::queue_all(tx, &debts, CopyPriority::Awaited).await
 }
 
-/// Cancels a blob's pending copy if the region no longer needs it. If the region has a copy on
+/// Cancels a blob's pending copy to this region if the region no longer needs the blob, already has
+/// it, or no region has it. The command checks these conditions itself. If the region has a copy on
 /// demand and a bucket needs the blob there, that copy becomes a full copy. A copy on demand that
 /// has not been made yet is cancelled.
-pub(crate) async fn cancel_pending_copy(
-    tx: &mut Tx<'_>,
-    blob: BlobId,
-    region: Region,
-) -> Result<()> {
-    let (blob, region) = (&blob, &region);
+#[command]
+pub async fn cancel_pending_copy(tx: &mut Tx<'_>, blob: BlobId) -> Result<()> {
+    let (blob, region) = (&blob, &tx.region.clone());
     let listed = blob_list(&[*blob])?;
     let mut statements = vec![locks::exclusive_blob(blob), blobs::locked_state(blob)];
     statements.push(attempts::promote(tx, &listed, region));
@@ -99,28 +103,26 @@ pub(crate) async fn cancel_pending_copy(
 
 /// Cancels one page of pending copies to a region that the policy no longer names. Returns the
 /// cursor for the next page.
-pub(crate) struct CancelUnwantedCopies {
-    pub(crate) policy: String,
-    pub(crate) region: Region,
-    pub(crate) after: Option<BlobId>,
-}
-
-#[boxed]
-impl Apply for CancelUnwantedCopies {
-    type Outcome = Option<BlobId>;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>> {
-        tx.run_sequentially(&[locks::Lock::policy(&self.policy).share()])
-            .await?;
-        copying::table::cancel_unwanted_copies(tx, &self.region, self.after, BATCH_SIZE).await
-    }
+#[command]
+pub(super) async fn cancel_unwanted_page(
+    tx: &mut Tx<'_>,
+    policy: &str,
+    region: &Region,
+    after: Option<BlobId>,
+) -> Result<Option<BlobId>> {
+    tx.run_sequentially(&[locks::Lock::policy(policy).share()])
+        .await?;
+    copying::table::cancel_unwanted_copies(tx, region, after, BATCH_SIZE).await
 }
 
 /// Number of rows that one transaction examines.
 const BATCH_SIZE: usize = 500;
 
-/// Records which buckets need a backfill scan for a region.
-pub(crate) async fn register_backfills(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+/// Records which buckets need a backfill to this region. Call it again after some seconds,
+/// because a backfill begins only at the second call.
+#[command]
+pub async fn register_backfills(tx: &mut Tx<'_>) -> Result<()> {
+    let region = tx.region.clone();
     restart_backfills_after_upgrade(tx).await?;
     backfill::register_scans(tx, &region).await
 }
@@ -148,13 +150,11 @@ async fn claim_one_time_task(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
     Ok(tx.execute(sql, values![setting]).await? > 0)
 }
 
-/// Advances a region's backfill scan by up to `limit` versions. Returns the scanned bucket, if a
-/// scan was pending.
-pub(crate) async fn continue_backfill(
-    tx: &mut Tx<'_>,
-    region: Region,
-    limit: usize,
-) -> Result<Option<BucketId>> {
+/// Continues a backfill: scans `limit` more versions of a bucket, and queues copies of the
+/// bytes that this region lacks. Returns the bucket, or `None` if no backfill is pending now.
+#[command]
+pub async fn continue_backfill(tx: &mut Tx<'_>, limit: usize) -> Result<Option<BucketId>> {
+    let region = tx.region.clone();
     let oldest = duty_queries::running(tx).await?.oldest;
     let Some(scan) = backfill::next(tx, &region, oldest).await? else {
         return Ok(None);

@@ -9,22 +9,13 @@ use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, Region};
 
 use super::queries;
-use crate::buckets::commands::confine;
 use crate::cluster::drives::DriveDuty;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
-use crate::model::{BucketId, MAX_COUNTED_ROWS};
-use crate::regions::commands::{
-    CancelUnwantedCopies, QueueAwaitedCopies, cancel_pending_copy, continue_backfill,
-    register_backfills,
-};
-use crate::regions::copying::table::CopyPlan;
+use crate::handle::{Metadata, run_command, run_query, unpack_blob};
+use crate::model::MAX_COUNTED_ROWS;
 use crate::regions::fallbacks::commands::review_fallback;
 use crate::regions::forget_region::{forget_region, wait_for_placement_writers};
-use crate::regions::{
-    CommitRequirement, ExposedPage, ForgetProgress, Lags, PendingCursor, PendingVersion, fallbacks,
-    lag,
-};
+use crate::regions::{ForgetProgress, Lags, fallbacks, lag};
 
 /// Regions. All of these methods fail with `Unavailable` or `Database` if the database cannot be
 /// queried.
@@ -53,50 +44,6 @@ impl Metadata {
         .await
     }
 
-    /// Returns the requirements that are not met yet.
-    ///
-    /// # Errors
-    /// `Lost` if a requirement can never be met, because its bytes were lost with a
-    /// region.
-    #[boxed]
-    pub async fn unmet_requirements(
-        &self,
-        requirements: Vec<CommitRequirement>,
-    ) -> Result<Vec<CommitRequirement>> {
-        run_query!(self.reader, queries::unmet_requirements(&requirements))
-    }
-
-    /// Queues copies to other regions for bytes that do not belong to a version yet.
-    #[boxed]
-    pub async fn queue_awaited_copies(
-        &self,
-        bucket: BucketId,
-        requirements: &[CommitRequirement],
-    ) -> Result<()> {
-        let debt = |requirement: &CommitRequirement| {
-            let (policy, to) = (requirement.policy.clone(), requirement.destinations.clone());
-            (
-                CopyPlan {
-                    bucket,
-                    policy,
-                    to,
-                    class: None,
-                },
-                requirement.bytes,
-            )
-        };
-        self.run(QueueAwaitedCopies(requirements.iter().map(debt).collect()))
-            .await
-    }
-
-    /// Removes a blob's pending copy to this region if the region no longer needs the blob, already
-    /// has it, or no region has it. The command checks these conditions itself.
-    #[boxed]
-    pub async fn cancel_pending_copy(&self, blob: BlobId) -> Result<()> {
-        let region = self.inner.region.clone();
-        run_command!(self, cancel_pending_copy(blob, region))
-    }
-
     /// Removes the pending copies that a policy queued for a region which it no longer names.
     ///
     /// # Errors
@@ -105,12 +52,7 @@ impl Metadata {
     pub async fn cancel_unwanted_copies(&self, policy: &str, region: &Region) -> Result<()> {
         let mut after = None;
         loop {
-            let forget = CancelUnwantedCopies {
-                policy: policy.to_owned(),
-                region: region.clone(),
-                after,
-            };
-            after = self.run(forget).await?;
+            after = self.cancel_unwanted_page(policy, region, after).await?;
             if after.is_none() {
                 return Ok(());
             }
@@ -131,19 +73,6 @@ impl Metadata {
         // acknowledged by then.
         let as_of_ms = run_query!(self.reader, lag::as_of_ms())?;
         run_query!(self.snapshot, lag::lags(as_of_ms, limit))
-    }
-
-    /// Returns the versions after `after` of which a region lacks some bytes. Each version is
-    /// returned once.
-    #[boxed]
-    pub async fn pending_versions(
-        &self,
-        region: &Region,
-        after: Option<&PendingCursor>,
-        limit: usize,
-    ) -> Result<Vec<PendingVersion>> {
-        let limit = limit.min(MAX_ROWS);
-        run_query!(self.reader, queries::pending(region, after, limit))
     }
 
     /// Removes one batch of the records of a permanently lost region's data. The last batch also
@@ -227,18 +156,6 @@ impl Metadata {
         self.put_setting(FIRST_REGION_ADDED, &mark).await
     }
 
-    /// Confines a bucket's bytes to `regions`. An empty list allows any region.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`; `BucketNotEmpty` if the bucket may already have bytes elsewhere.
-    #[boxed]
-    pub async fn confine_bucket(&self, bucket: &str, mut regions: Vec<Region>) -> Result<()> {
-        regions.sort();
-        regions.dedup();
-        let bucket = bucket.to_owned();
-        run_command!(self, confine(bucket, regions))
-    }
-
     /// Reviews fallbacks (versions that were kept because a region lacked their replacement), and
     /// releases those that no region needs any more. Returns the number reviewed. If that equals
     /// `limit`, more may be due.
@@ -267,38 +184,6 @@ impl Metadata {
             run_command!(self, review_fallback(fallback))?;
         }
         Ok(())
-    }
-
-    /// Scans a batch of a bucket's versions after a key and sequence, for those with bytes that
-    /// only `region` has.
-    #[boxed]
-    pub async fn versions_only_in(
-        &self,
-        region: &Region,
-        bucket: BucketId,
-        after: Option<(Vec<u8>, u64)>,
-    ) -> Result<ExposedPage> {
-        let after = after.unwrap_or_default();
-        run_query!(
-            self.reader,
-            queries::versions_only_in(region, bucket, &after, MAX_ROWS)
-        )
-    }
-
-    /// Records which buckets need a backfill to this region. Call it again after some seconds,
-    /// because a backfill begins only at the second call.
-    #[boxed]
-    pub async fn register_backfills(&self) -> Result<()> {
-        let region = &self.inner.region;
-        run_command!(self, register_backfills(region))
-    }
-
-    /// Continues a backfill: scans `limit` more versions of a bucket, and queues copies of the
-    /// bytes that this region lacks. Returns the bucket, or `None` if no backfill is pending now.
-    #[boxed]
-    pub async fn continue_backfill(&self, limit: usize) -> Result<Option<BucketId>> {
-        let region = self.inner.region.clone();
-        run_command!(self, continue_backfill(region, limit))
     }
 }
 

@@ -72,9 +72,14 @@ pub(crate) async fn placements_in_all_regions(
 }
 
 /// Returns the requirements that are not met yet, in one round trip.
-pub(crate) async fn unmet_requirements(
+///
+/// # Errors
+/// `Lost` if a requirement can never be met, because its bytes were lost with a
+/// region.
+#[query]
+pub async fn unmet_requirements(
     tx: &mut Tx<'_>,
-    requirements: &[CommitRequirement],
+    requirements: Vec<CommitRequirement>,
 ) -> Result<Vec<CommitRequirement>> {
     let names: Vec<String> = requirements
         .iter()
@@ -175,7 +180,8 @@ macro_rules! is_first_slice {
 
 /// Returns a page of the versions for which a region lacks bytes. Each appears once, ordered by its
 /// first missing blob.
-pub(crate) async fn pending(
+#[query]
+pub async fn pending_versions(
     tx: &mut Tx<'_>,
     in_region: &Region,
     after: Option<&PendingCursor>,
@@ -192,6 +198,7 @@ pub(crate) async fn pending(
             )
         };
     }
+    let limit = limit.min(MAX_ROWS);
     let pending_sql = concat!(
         "SELECT owed_copies.blob_id, versions.uid, buckets.name, versions.key, \
          versions.version_id, versions.size, owed_copies.since_ms, versions.is_current \
@@ -301,15 +308,16 @@ pub async fn lost_versions(
     Ok(lost)
 }
 
-/// Scans a page of a bucket's versions for those with bytes that only `region` has. Regions that
-/// are declared down do not count, because they may never return.
-pub(crate) async fn versions_only_in(
+/// Scans a page of a bucket's versions after a key and sequence, for those with bytes that only
+/// `region` has. Regions that are declared down do not count, because they may never return.
+#[query]
+pub async fn versions_only_in(
     tx: &mut Tx<'_>,
     region: &Region,
     bucket: BucketId,
-    after: &(Vec<u8>, u64),
-    limit: usize,
+    after: Option<(Vec<u8>, u64)>,
 ) -> Result<ExposedPage> {
+    let after = after.unwrap_or_default();
     let rows = tx
         .fetch(
             concat!(
@@ -324,7 +332,7 @@ pub(crate) async fn versions_only_in(
                 versions_and_kept_after!("$2", "$3", "$4", "$5"),
                 " AS versions ORDER BY key, sequence DESC"
             ),
-            values![region.as_str(), bucket.0, &after.0, after.1, limit],
+            values![region.as_str(), bucket.0, &after.0, after.1, MAX_ROWS],
         )
         .await?;
     let mut versions = Vec::new();
@@ -340,7 +348,7 @@ pub(crate) async fn versions_only_in(
             });
         }
     }
-    let last = rows.last().filter(|_| rows.len() == limit);
+    let last = rows.last().filter(|_| rows.len() == MAX_ROWS);
     Ok(ExposedPage {
         looked_at: rows.len() as u64,
         versions,

@@ -12,13 +12,11 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
 use crate::cluster::drives;
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::placement::drive_numbers::NUMBER_LEN;
 use crate::placement::placements::{self, LockedPlacements, number_at, numbers};
@@ -26,9 +24,6 @@ use crate::placement::{BLOB, blob_list, debts, strays};
 use crate::regions::copying;
 use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settlement};
 use crate::sql::{ListSql, Tx, values};
-
-/// See [`ReserveTargets`].
-pub(crate) struct ReserveAll(pub(crate) Vec<ReserveTargets>);
 
 /// A fragment on the drive with this number.
 type StrayKey = (u32, FragmentId);
@@ -47,44 +42,41 @@ fn fragment(
     }
 }
 
-#[boxed]
-impl Apply for ReserveAll {
-    type Outcome = Vec<Reservation>;
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Reservation>> {
-        let locked = placements::lock_all(tx, self.0.iter().map(|it| it.blob).collect()).await?;
-        let mut requests: Vec<Option<Vec<StrayKey>>> = Vec::with_capacity(self.0.len());
-        let mut allowed = BTreeSet::new();
-        for request in &self.0 {
-            let Some(drives) = locked.drives(request.blob, &request.region, request.generation)
-            else {
-                debts::delete_stale(tx, &request.blob, &request.region).await?;
-                requests.push(None);
-                continue;
-            };
-            let mut targets = Vec::with_capacity(request.targets.len());
-            for &(index, drive) in &request.targets {
-                let number = tx.drives().stored_number(Some(drive))?;
-                let target = (
-                    number,
-                    fragment(request.blob, &request.region, request.generation, index),
-                );
-                if numbers(drives).all(|(_, taken)| taken != number) {
-                    allowed.insert(target.clone());
-                }
-                targets.push(target);
-            }
-            requests.push(Some(targets));
-        }
-        let reserved = strays::reserve_all(tx, &allowed).await?;
-        let result = |targets: Option<Vec<StrayKey>>| match targets {
-            Some(all) => Reservation::Applied(all.iter().map(|it| reserved.contains(it)).collect()),
-            None => Reservation::Gone,
+/// See [`ReserveTargets`]. Every target drive must already have a number.
+#[command(keeps_settings)]
+pub(super) async fn reserve_numbered_targets(
+    tx: &mut Tx<'_>,
+    all: &[ReserveTargets],
+) -> Result<Vec<Reservation>> {
+    let locked = placements::lock_all(tx, all.iter().map(|it| it.blob).collect()).await?;
+    let mut requests: Vec<Option<Vec<StrayKey>>> = Vec::with_capacity(all.len());
+    let mut allowed = BTreeSet::new();
+    for request in all {
+        let Some(drives) = locked.drives(request.blob, &request.region, request.generation) else {
+            debts::delete_stale(tx, &request.blob, &request.region).await?;
+            requests.push(None);
+            continue;
         };
-        Ok(requests.into_iter().map(result).collect())
+        let mut targets = Vec::with_capacity(request.targets.len());
+        for &(index, drive) in &request.targets {
+            let number = tx.drives().stored_number(Some(drive))?;
+            let target = (
+                number,
+                fragment(request.blob, &request.region, request.generation, index),
+            );
+            if numbers(drives).all(|(_, taken)| taken != number) {
+                allowed.insert(target.clone());
+            }
+            targets.push(target);
+        }
+        requests.push(Some(targets));
     }
+    let reserved = strays::reserve_all(tx, &allowed).await?;
+    let result = |targets: Option<Vec<StrayKey>>| match targets {
+        Some(all) => Reservation::Applied(all.iter().map(|it| reserved.contains(it)).collect()),
+        None => Reservation::Gone,
+    };
+    Ok(requests.into_iter().map(result).collect())
 }
 
 /// One fragment to settle, with the numbers of its drives.

@@ -18,7 +18,6 @@ use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::MAX_COUNTED_ROWS;
 use crate::placement::strays::deletion::CheckStrays;
 use crate::placement::{debts, strays};
-use crate::repair::commands::ReserveAll;
 use crate::repair::{
     BlobWithDebts, FragmentDebt, OldCopies, Reservation, ReserveTargets, SettleDebts, Settlement,
     Stray, StrayDecision, StrayPage,
@@ -77,7 +76,7 @@ impl Metadata {
         let targets = all.iter().flat_map(|it| &it.targets);
         let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
         self.number_drives(drives.into_iter()).await?;
-        self.run(ReserveAll(all)).await
+        self.reserve_numbered_targets(&all).await
     }
 
     /// Records the new locations of repaired fragments in the placement and deletes their debts, in

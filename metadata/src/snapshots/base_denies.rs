@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_identity::without_grants_to;
+use holdfast_metadata_macros::command;
 use serde::{Deserialize, Serialize};
 
 use crate::buckets;
@@ -58,11 +59,7 @@ impl StoredDenies {
     }
 
     async fn write(&self, tx: &mut Tx<'_>, fork: BucketId) -> Result<()> {
-        let sql = "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3) \
-                   ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
-        tx.execute(sql, values![fork.0, SETTING, &json(self)?])
-            .await
-            .map(drop)
+        buckets::settings::store(tx, fork, SETTING, Some(&json(self)?)).await
     }
 }
 
@@ -134,13 +131,14 @@ pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> 
     StoredDenies::Followed.write(tx, fork).await
 }
 
-/// Changes the setting of a fork. A detached fork can only drop the Deny statements.
-pub(crate) async fn set_base_denies(
-    tx: &mut Tx<'_>,
-    name: String,
-    denies: BaseDenies,
-) -> Result<()> {
-    let fork = buckets::commands::lock_exclusive(tx, &name).await?;
+/// Sets whether the Deny statements of a fork's base bucket also apply to the fork. A detached fork
+/// can only drop them.
+///
+/// # Errors
+/// `NoSuchBucket`, `History`.
+#[command]
+pub async fn set_base_denies(tx: &mut Tx<'_>, name: &str, denies: BaseDenies) -> Result<()> {
+    let fork = buckets::commands::lock_exclusive(tx, name).await?;
     if !fork.mode.is_fork() {
         if bases(tx, fork.id).await?.is_empty() {
             return Err(MetadataError::conflict(format!(

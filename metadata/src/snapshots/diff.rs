@@ -11,6 +11,7 @@ use super::view::{PRESENT, View};
 use super::{DiffCursor, DiffEntry, DiffPage, Point, cuts};
 use crate::error::Result;
 use crate::model::{Attributes, Bucket, BucketId, Version};
+use crate::objects::listing::scan::MAX_PAGE;
 use crate::regions::copying;
 use crate::sql::{Tx, values};
 
@@ -103,15 +104,22 @@ fn are_equivalent(a: &Version, b: &Version) -> bool {
     (&a.etag, a.size) == (&b.etag, b.size) && compared(a) == compared(b)
 }
 
-/// Returns a page of the diff from one point to another, or to the present.
-pub(crate) async fn page(
+/// The keys below `prefix` that differ between two points, or between a point and the present.
+/// A page examines up to `limit` recorded changes, 1,000 at most.
+///
+/// # Errors
+/// `NoSuchBucket`, `History`.
+#[query(snapshot)]
+pub async fn diff(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
-    (from, to): (&Point, Option<&Point>),
+    points: (&Point, Option<&Point>),
     prefix: &[u8],
     after: Option<&DiffCursor>,
     limit: usize,
 ) -> Result<DiffPage> {
+    let (from, to) = points;
+    let limit = limit.clamp(1, MAX_PAGE);
     let from = View::at(tx, bucket, Some(from)).await?;
     let to = match to {
         Some(to) => cuts::resolve(tx, bucket, to).await?,

@@ -13,9 +13,8 @@ use holdfast_metadata_macros::query;
 use super::histories::HistoryRow;
 use super::{FeedCursor, FeedPage, HistoryError};
 use crate::cleanup;
-use crate::engine::apply::Apply as _;
 use crate::error::{MetadataError, Result};
-use crate::events::change_log::AdvanceConsumer;
+use crate::events::change_log::advance_consumer;
 use crate::events::commands::register;
 use crate::model::{Bucket, BucketId, ChangeCursor};
 use crate::objects::listing::scan::MAX_PAGE;
@@ -48,10 +47,7 @@ async fn start(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<FeedCursor>> 
         bucket: bucket.0.unsigned_abs(),
         started_ms: started_ms
             .map_err(|_| MetadataError::Corrupt("the name of a feed's consumer".to_owned()))?,
-        position: ChangeCursor {
-            transaction: row.number(1)?,
-            number: row.number(2)?,
-        },
+        position: row.change_cursor(1)?,
     }))
 }
 
@@ -103,12 +99,7 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
         .take_while(|it| it.at_ms < horizon_ms)
         .count();
     if let Some(last) = changes[..expired].last() {
-        AdvanceConsumer {
-            consumer: consumer(&start),
-            cursor: last.cursor,
-        }
-        .apply(tx)
-        .await?;
+        advance_consumer(tx, &consumer(&start), last.cursor).await?;
     }
     Ok(expired == ROWS_AT_ONCE)
 }

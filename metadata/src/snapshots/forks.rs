@@ -396,7 +396,7 @@ async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
             .await?
             .is_some()
     {
-        delete_bucket(tx, fork.name).await?;
+        delete_bucket(tx, &fork.name).await?;
     }
     tx.execute("DELETE FROM forks WHERE bucket_id = $1", values![id.0])
         .await

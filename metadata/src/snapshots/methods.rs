@@ -18,10 +18,9 @@ use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::cuts::{self, ConfirmCuts, Cut};
 use crate::snapshots::histories::{self, EnableHistory, SetHistory};
-use crate::snapshots::named::{self, DeleteSnapshots};
 use crate::snapshots::{
-    DiffCursor, History, HistoryError, HistorySettings, KeptVersions, NewSnapshot, Snapshot,
-    SnapshotName, prune, take,
+    DiffCursor, History, HistoryError, HistorySettings, KeptVersions, NewSnapshot, SnapshotName,
+    prune, take,
 };
 
 /// How long to wait for running writes. The database terminates a transaction that is idle for 30
@@ -106,27 +105,9 @@ impl Metadata {
         if buckets.is_empty() {
             return Ok(is_any_timed.then_some(0));
         }
-        let cuts = self.run(take::BeginDueCuts(buckets)).await?;
+        let cuts = self.begin_due_cuts(&buckets).await?;
         let count = cuts.len();
         self.confirm_cuts(cuts).await.map(|()| Some(count))
-    }
-
-    /// Up to `limit` snapshots with a `cut` below `before`, the newest first.
-    #[boxed]
-    pub async fn snapshots(
-        &self,
-        bucket: BucketId,
-        before: Option<u64>,
-        limit: usize,
-    ) -> Result<Vec<Snapshot>> {
-        let newest = before
-            .unwrap_or(u64::MAX)
-            .saturating_sub(1)
-            .min(i64::MAX as u64);
-        run_query!(
-            self.snapshot,
-            named::page(bucket, newest, limit.min(MAX_ROWS))
-        )
     }
 
     /// Deletes up to 1,000 snapshots atomically. The worker frees their space. A fork keeps the
@@ -136,8 +117,8 @@ impl Metadata {
     /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn delete_snapshots(&self, bucket: &str, names: Vec<SnapshotName>) -> Result<()> {
-        let (bucket, names) = (bucket.to_owned(), distinct(names)?);
-        self.run(DeleteSnapshots { bucket, names }).await
+        self.delete_distinct_snapshots(bucket, distinct(names)?)
+            .await
     }
 
     /// Counts the versions that deleting these snapshots would release. Bytes that a copy shares

@@ -1,9 +1,7 @@
 //! The table `snapshots`. A snapshot is a name for a *cut*, a numbered, consistent state of a
 //! bucket. It can be locked against deletion until some time, and copied to regions.
 
-use holdfast_macros::boxed;
-use holdfast_metadata_macros::command;
-use holdfast_metadata_macros::query;
+use holdfast_metadata_macros::{command, query};
 use holdfast_model::history::settings::check_lock_end;
 use holdfast_types::Region;
 
@@ -12,8 +10,8 @@ use super::histories::HistoryRow;
 use super::view::View;
 use super::{HistoryError, Point, Snapshot, SnapshotCopy, SnapshotName, copies, safe_points};
 use crate::buckets;
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::{Bucket, BucketId};
 use crate::regions::lag::damaged::Damage;
 use crate::regions::queries::region;
@@ -144,26 +142,20 @@ fn locked_error(name: &SnapshotName, until_ms: u64) -> MetadataError {
 }
 
 /// Deletes all of these snapshots, or none.
-pub(crate) struct DeleteSnapshots {
-    pub(crate) bucket: String,
-    pub(crate) names: Vec<SnapshotName>,
-}
-
-#[boxed]
-impl Apply for DeleteSnapshots {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (bucket, history) = lock_bucket(tx, &self.bucket).await?;
-        for name in &self.names {
-            let cut = find_unlocked(tx, &bucket, name).await?;
-            delete(tx, cut, name.as_str()).await?;
-        }
-        match history {
-            Some(mut history) => history.save_for_review(tx).await,
-            None => Ok(()),
-        }
+#[command(keeps_settings)]
+pub(super) async fn delete_distinct_snapshots(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    names: Vec<SnapshotName>,
+) -> Result<()> {
+    let (bucket, history) = lock_bucket(tx, bucket).await?;
+    for name in &names {
+        let cut = find_unlocked(tx, &bucket, name).await?;
+        delete(tx, cut, name.as_str()).await?;
+    }
+    match history {
+        Some(mut history) => history.save_for_review(tx).await,
+        None => Ok(()),
     }
 }
 
@@ -210,8 +202,23 @@ pub async fn protect_snapshot(
     Ok(())
 }
 
+/// Up to `limit` snapshots with a `cut` below `before`, the newest first.
+#[query(snapshot)]
+pub async fn snapshots(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    before: Option<u64>,
+    limit: usize,
+) -> Result<Vec<Snapshot>> {
+    let newest = before
+        .unwrap_or(u64::MAX)
+        .saturating_sub(1)
+        .min(i64::MAX as u64);
+    page(tx, bucket, newest, limit.min(MAX_ROWS)).await
+}
+
 /// Returns the snapshots of the newest `limit` confirmed, named cuts up to `newest`, newest first.
-pub(crate) async fn page(
+async fn page(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     newest: u64,

@@ -6,7 +6,7 @@
 //! *schedule* takes snapshots periodically. A history *window* keeps a cut for each recent second
 //! with writes. *Pruning* deletes the undo log rows of dropped cuts.
 
-use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
@@ -14,7 +14,6 @@ use super::{HistorySettings, Schedule, feed, named};
 use crate::buckets;
 use crate::buckets::mode::HistoryMode;
 use crate::buckets::queries::of_id;
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Tx, values};
@@ -76,44 +75,37 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
 
 /// Applies retention. Returns whether the bucket's flags are out of date, so that [`update_flags`]
 /// must follow.
-pub(crate) struct Review(pub(crate) BucketId);
-
-#[boxed]
-impl Apply for Review {
-    type Outcome = bool;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let Some(mut history) = HistoryRow::lock(tx, self.0).await? else {
-            return Ok(false);
-        };
-        let mut has_more = false;
-        for schedule in &history.settings.schedules {
-            has_more |= expire(tx, &history, schedule).await? == MAX_REMOVED_PER_REVIEW;
-        }
-        if let Some(seconds) = history.settings.window_seconds {
-            let horizon_ms = tx.trusted_ms().saturating_sub(seconds * 1000);
-            history.window_cut = history
-                .window_cut
-                .max(cuts::newest_by(tx, self.0, horizon_ms).await?);
-            // `drop_unneeded` reads the window's start from the table.
-            history.save(tx).await?;
-        }
-        has_more |= cuts::drop_unneeded(tx, &history, MAX_REMOVED_PER_REVIEW).await?
-            == MAX_REMOVED_PER_REVIEW;
-        has_more |= feed::expire(tx, &history).await?;
-        let mode = of_id(tx, self.0).await?.map(|it| it.mode);
-        let is_outdated = mode.is_some_and(|it| it.is_history_full() != history.is_full())
-            || is_unused(tx, &history).await?;
-        let is_timed = history.settings != HistorySettings::default();
-        history.review_due_ms = match has_more {
-            true => Some(0),
-            // A bucket with outdated flags is reviewed again, in case `update_flags` fails.
-            false => (is_timed || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
-        };
-        history.save(tx).await?;
-        Ok(is_outdated)
+#[command(keeps_settings)]
+pub(super) async fn review_history(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+    let Some(mut history) = HistoryRow::lock(tx, bucket).await? else {
+        return Ok(false);
+    };
+    let mut has_more = false;
+    for schedule in &history.settings.schedules {
+        has_more |= expire(tx, &history, schedule).await? == MAX_REMOVED_PER_REVIEW;
     }
+    if let Some(seconds) = history.settings.window_seconds {
+        let horizon_ms = tx.trusted_ms().saturating_sub(seconds * 1000);
+        history.window_cut = history
+            .window_cut
+            .max(cuts::newest_by(tx, bucket, horizon_ms).await?);
+        // `drop_unneeded` reads the window's start from the table.
+        history.save(tx).await?;
+    }
+    has_more |=
+        cuts::drop_unneeded(tx, &history, MAX_REMOVED_PER_REVIEW).await? == MAX_REMOVED_PER_REVIEW;
+    has_more |= feed::expire(tx, &history).await?;
+    let mode = of_id(tx, bucket).await?.map(|it| it.mode);
+    let is_outdated = mode.is_some_and(|it| it.is_history_full() != history.is_full())
+        || is_unused(tx, &history).await?;
+    let is_timed = history.settings != HistorySettings::default();
+    history.review_due_ms = match has_more {
+        true => Some(0),
+        // A bucket with outdated flags is reviewed again, in case `update_flags` fails.
+        false => (is_timed || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
+    };
+    history.save(tx).await?;
+    Ok(is_outdated)
 }
 
 /// Deletes the snapshots that a schedule no longer keeps, and returns their number.

@@ -8,6 +8,7 @@
 //! log. The bucket's [`HistoryRow`] holds its history settings, and is the lock on its cuts.
 
 use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 
 use holdfast_model::history::settings::check_lock_end;
 
@@ -133,30 +134,23 @@ pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
 /// Begins the cuts that the windows and schedules of these buckets need. Returns the newest cut of
 /// each bucket if it is unconfirmed, for the caller to confirm. That includes a cut that another
 /// process began but never confirmed, for example because it crashed.
-pub(crate) struct BeginDueCuts(pub(crate) Vec<BucketId>);
-
-#[boxed]
-impl Apply for BeginDueCuts {
-    type Outcome = Vec<Cut>;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>> {
-        let mut unconfirmed = Vec::new();
-        for &bucket in &self.0 {
-            let Some(mut history) = HistoryRow::lock(tx, bucket).await? else {
-                continue;
-            };
-            begin_due(tx, &mut history).await?;
-            history.save(tx).await?;
-            if history.confirmed_cut < history.last_cut {
-                unconfirmed.push(Cut {
-                    bucket,
-                    number: history.last_cut,
-                });
-            }
+#[command(keeps_settings)]
+pub(super) async fn begin_due_cuts(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec<Cut>> {
+    let mut unconfirmed = Vec::new();
+    for &bucket in buckets {
+        let Some(mut history) = HistoryRow::lock(tx, bucket).await? else {
+            continue;
+        };
+        begin_due(tx, &mut history).await?;
+        history.save(tx).await?;
+        if history.confirmed_cut < history.last_cut {
+            unconfirmed.push(Cut {
+                bucket,
+                number: history.last_cut,
+            });
         }
-        Ok(unconfirmed)
     }
+    Ok(unconfirmed)
 }
 
 /// Begins a cut for each of the bucket's schedules that is due. If there is none, begins one for

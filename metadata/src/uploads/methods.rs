@@ -3,12 +3,10 @@
 use holdfast_macros::boxed;
 use uuid::Uuid;
 
-use super::queries;
 use crate::command::{CompleteUpload, CopyPart, CreateUpload, Published, PutPart};
 use crate::error::Result;
-use crate::handle::{Metadata, UploadEntry, UploadPage, run_query};
-use crate::model::{BucketId, Part, Upload};
-use crate::objects::listing::scan::{Entry, Scan};
+use crate::handle::Metadata;
+use crate::model::{Part, Upload};
 use crate::uploads::commands::BeginUpload;
 
 /// Multipart uploads.
@@ -21,15 +19,6 @@ impl Metadata {
     pub async fn create_upload(&self, create: CreateUpload) -> Result<Upload> {
         let id = Uuid::now_v7();
         self.run(BeginUpload { id, create }).await
-    }
-
-    /// An upload of this bucket and key, in any state.
-    ///
-    /// # Errors
-    /// `NoSuchUpload`.
-    #[boxed]
-    pub async fn upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
-        run_query!(self.reader(Key), queries::upload(bucket, key, &id))
     }
 
     /// Commits a part.
@@ -61,28 +50,5 @@ impl Metadata {
     #[boxed]
     pub async fn complete_upload(&self, complete: CompleteUpload) -> Result<Published> {
         self.run(complete).await
-    }
-
-    /// A page of open uploads, after a key and, within it, after an upload.
-    #[boxed]
-    pub async fn list_uploads(
-        &self,
-        bucket: BucketId,
-        prefix: &[u8],
-        delimiter: Option<&[u8]>,
-        after: Option<(&[u8], Option<Uuid>)>,
-        limit: usize,
-    ) -> Result<UploadPage> {
-        let scan = Scan::new(prefix, delimiter, limit);
-        let page = run_query!(self.snapshot, queries::page(&scan, bucket, after))?;
-        let entries = page.entries.into_iter().map(|entry| match entry {
-            Entry::Item(upload) => UploadEntry::Upload(upload),
-            Entry::CommonPrefix(prefix) => UploadEntry::CommonPrefix(prefix),
-        });
-        Ok(UploadPage {
-            entries: entries.collect(),
-            truncated: page.truncated,
-            rows_visited: page.rows_visited,
-        })
     }
 }

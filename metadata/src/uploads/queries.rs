@@ -4,10 +4,10 @@ use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
-use crate::handle::MAX_ROWS;
+use crate::handle::{MAX_ROWS, UploadEntry, UploadPage};
 use crate::model::{BucketId, Part, Upload, UploadState};
 use crate::objects::groups::GROUP_KEY;
-use crate::objects::listing::scan::{Page, Position, Scan, Source};
+use crate::objects::listing::scan::{Entry, Position, Scan, Source};
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
 macro_rules! upload_columns {
@@ -39,13 +39,12 @@ fn read(row: &Row) -> Result<Upload> {
 }
 
 /// Returns the upload with this bucket, key and id, in any state.
-pub(crate) async fn upload(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-    key: &[u8],
-    id: &Uuid,
-) -> Result<Upload> {
-    let row = tx.fetch_statement(&by_id(bucket, key, id)).await?.pop();
+///
+/// # Errors
+/// `NoSuchUpload`.
+#[query(key)]
+pub async fn upload(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
+    let row = tx.fetch_statement(&by_id(bucket, key, &id)).await?.pop();
     read(&row.ok_or(MetadataError::NoSuchUpload)?)
 }
 
@@ -125,18 +124,31 @@ fn read_parts(rows: &[Row]) -> Result<Vec<Part>> {
 
 /// Returns a page of open uploads. It starts after all uploads of a key, or after one upload of a
 /// key.
-pub(crate) async fn page(
+#[query(snapshot)]
+pub async fn list_uploads(
     tx: &mut Tx<'_>,
-    scan: &Scan<'_>,
     bucket: BucketId,
+    prefix: &[u8],
+    delimiter: Option<&[u8]>,
     after: Option<(&[u8], Option<Uuid>)>,
-) -> Result<Page<Upload>> {
+    limit: usize,
+) -> Result<UploadPage> {
+    let scan = Scan::new(prefix, delimiter, limit);
     let from = match after {
         Some((key, Some(id))) => scan.start_within(key, id),
         Some((key, None)) => scan.start(Some(key)),
         None => scan.start(None),
     };
-    scan.page(tx, &OpenUploads(bucket), from).await
+    let page = scan.page(tx, &OpenUploads(bucket), from).await?;
+    let entries = page.entries.into_iter().map(|entry| match entry {
+        Entry::Item(upload) => UploadEntry::Upload(upload),
+        Entry::CommonPrefix(prefix) => UploadEntry::CommonPrefix(prefix),
+    });
+    Ok(UploadPage {
+        entries: entries.collect(),
+        truncated: page.truncated,
+        rows_visited: page.rows_visited,
+    })
 }
 
 /// Selects the first `$4` open uploads of bucket `$1` after the key `$2` and the id `$3`.

@@ -8,18 +8,17 @@ use std::sync::Arc;
 use holdfast_macros::boxed;
 use uuid::Uuid;
 
-use super::queries;
-use crate::buckets;
 use crate::buckets::lifecycle::commands::apply_rules::{ApplyToUpload, ApplyToVersion};
-use crate::buckets::lifecycle::commands::rules::{SETTING, SetLifecycle};
+use crate::buckets::lifecycle::commands::rules::{SETTING, set_lifecycle};
 use crate::buckets::lifecycle::commands::walk::WalkLifecycle;
 use crate::buckets::lifecycle::{
     DueLifecycle, LifecycleChange, LifecycleDay, LifecycleOutcome, LifecycleRules,
     LifecycleSubject, LifecycleWalk,
 };
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, run_query};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
+use crate::objects::versions::dating::rules_of;
 
 /// Lifecycle.
 impl Metadata {
@@ -34,21 +33,14 @@ impl Metadata {
     /// `NoSuchBucket`.
     #[boxed]
     pub async fn set_lifecycle(&self, bucket: &str, change: Option<LifecycleChange>) -> Result<()> {
-        self.run(SetLifecycle {
-            bucket: bucket.to_owned(),
-            change,
-            generation: new_generation(),
-        })
-        .await
+        let generation = new_generation();
+        run_command!(self, set_lifecycle(bucket, change, generation))
     }
 
     /// Returns a bucket's lifecycle rules as the S3 layer wrote them.
     #[boxed]
     pub async fn lifecycle_document(&self, bucket: BucketId) -> Result<Option<String>> {
-        run_query!(
-            self.reader,
-            buckets::queries::bucket_setting(bucket, SETTING)
-        )
+        self.bucket_setting(bucket, SETTING).await
     }
 
     /// Returns a bucket's enabled rules, if it has any. Rules that were read before come from a
@@ -63,7 +55,7 @@ impl Metadata {
                 }
             }
         }
-        run_query!(self.reader, queries::rules(bucket))
+        run_query!(self.reader, rules_of(bucket))
     }
 
     /// Applies the current rules to the current state of a version or upload that is due.

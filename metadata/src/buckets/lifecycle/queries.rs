@@ -2,18 +2,11 @@
 
 use holdfast_metadata_macros::query;
 
-use crate::buckets::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleRules, LifecycleSubject};
+use crate::buckets::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleSubject};
 use crate::error::{MetadataError, Result};
 use crate::handle::MAX_ROWS;
-use crate::model::{Bucket, BucketId};
-use crate::objects::versions::dating::rules_of;
+use crate::model::BucketId;
 use crate::sql::{Row, Tx, values};
-use std::sync::Arc;
-
-/// Returns a bucket's lifecycle rules.
-pub(crate) async fn rules(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Option<Arc<LifecycleRules>>> {
-    rules_of(tx, bucket).await
-}
 
 /// Returns the versions that are due for a lifecycle check, earliest due time first, starting
 /// after `after`.
@@ -23,29 +16,12 @@ pub async fn due_versions(
     after: Option<&DueLifecycle>,
     limit: usize,
 ) -> Result<Vec<DueLifecycle>> {
-    let limit = limit.min(MAX_ROWS);
-    let now_ms = tx.trusted_ms();
-    let rows = match after {
-        None => {
-            tx.fetch(
-                "SELECT lifecycle_due_ms, bucket_id, key, uid FROM versions \
-                 WHERE lifecycle_due_ms <= $1 ORDER BY lifecycle_due_ms, uid LIMIT $2",
-                values![now_ms, limit],
-            )
-            .await?
-        }
-        Some(after) => {
-            tx.fetch(
-                "SELECT lifecycle_due_ms, bucket_id, key, uid FROM versions \
+    let first = "SELECT lifecycle_due_ms, bucket_id, key, uid FROM versions \
+                 WHERE lifecycle_due_ms <= $1 ORDER BY lifecycle_due_ms, uid LIMIT $2";
+    let later = "SELECT lifecycle_due_ms, bucket_id, key, uid FROM versions \
                  WHERE lifecycle_due_ms <= $1 AND (lifecycle_due_ms, uid) > ($2, $3) \
-                 ORDER BY lifecycle_due_ms, uid LIMIT $4",
-                values![now_ms, after.due_ms, &after.id, limit],
-            )
-            .await?
-        }
-    };
-    let read = |row: &Row| read(row, LifecycleSubject::Version);
-    rows.iter().map(read).collect()
+                 ORDER BY lifecycle_due_ms, uid LIMIT $4";
+    due(tx, LifecycleSubject::Version, [first, later], after, limit).await
 }
 
 /// Returns the uploads that are due for a lifecycle check, earliest due time first, starting
@@ -56,31 +32,33 @@ pub async fn due_uploads(
     after: Option<&DueLifecycle>,
     limit: usize,
 ) -> Result<Vec<DueLifecycle>> {
-    let limit = limit.min(MAX_ROWS);
-    let now_ms = tx.trusted_ms();
-    let rows = match after {
-        None => {
-            tx.fetch(
-                "SELECT lifecycle_due_ms, bucket_id, key, upload_id FROM uploads \
+    let first = "SELECT lifecycle_due_ms, bucket_id, key, upload_id FROM uploads \
                  WHERE state = 'open' AND lifecycle_due_ms <= $1 \
-                 ORDER BY lifecycle_due_ms, upload_id LIMIT $2",
-                values![now_ms, limit],
-            )
-            .await?
-        }
-        Some(after) => {
-            tx.fetch(
-                "SELECT lifecycle_due_ms, bucket_id, key, upload_id FROM uploads \
+                 ORDER BY lifecycle_due_ms, upload_id LIMIT $2";
+    let later = "SELECT lifecycle_due_ms, bucket_id, key, upload_id FROM uploads \
                  WHERE state = 'open' AND lifecycle_due_ms <= $1 \
                  AND (lifecycle_due_ms, upload_id) > ($2, $3) \
-                 ORDER BY lifecycle_due_ms, upload_id LIMIT $4",
-                values![now_ms, after.due_ms, &after.id, limit],
-            )
-            .await?
+                 ORDER BY lifecycle_due_ms, upload_id LIMIT $4";
+    due(tx, LifecycleSubject::Upload, [first, later], after, limit).await
+}
+
+/// Reads the first page with the statement `first`, or the page after `after` with `later`.
+async fn due(
+    tx: &mut Tx<'_>,
+    subject: LifecycleSubject,
+    [first, later]: [&'static str; 2],
+    after: Option<&DueLifecycle>,
+    limit: usize,
+) -> Result<Vec<DueLifecycle>> {
+    let (now_ms, limit) = (tx.trusted_ms(), limit.min(MAX_ROWS));
+    let rows = match after {
+        None => tx.fetch(first, values![now_ms, limit]).await?,
+        Some(after) => {
+            tx.fetch(later, values![now_ms, after.due_ms, &after.id, limit])
+                .await?
         }
     };
-    let read = |row: &Row| read(row, LifecycleSubject::Upload);
-    rows.iter().map(read).collect()
+    rows.iter().map(|row| read(row, subject)).collect()
 }
 
 fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle> {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use holdfast_macros::boxed;
 
 use crate::cluster::clock_guard::{ClockStatus, Recorded};
-use crate::cluster::settings::commands::put_setting;
-use crate::error::{MetadataError, OpenError, Result};
-use crate::handle::{Metadata, run_command};
+use crate::engine::apply::json;
+use crate::error::{OpenError, Result};
+use crate::handle::Metadata;
 
 /// The setting's key.
 const SETTING: &str = "clock";
@@ -86,9 +86,6 @@ impl Metadata {
     }
 
     async fn record_clock(&self, record: Recorded) -> Result<()> {
-        let value = serde_json::to_string(&record)
-            .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
-        let name = SETTING;
-        run_command!(self, put_setting(name, value))
+        self.put_setting(SETTING, &json(&record)?).await
     }
 }

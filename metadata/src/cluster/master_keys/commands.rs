@@ -41,12 +41,12 @@ pub(crate) enum RetireCondition {
 }
 
 /// Retires a master key, so that it wraps nothing new. Returns false if the key is still in use.
-pub(crate) async fn retire_master_key(
+#[command]
+pub(super) async fn retire_key_if(
     tx: &mut Tx<'_>,
-    key: String,
+    key: &str,
     condition: RetireCondition,
 ) -> Result<bool> {
-    let key = &key;
     let mut reads = Reads::new();
     reads.extend([
         Lock::wrapping_key().exclusive(),
@@ -62,7 +62,7 @@ pub(crate) async fn retire_master_key(
         RetireCondition::Unused => {
             // The stored choice of wrapping key is ignored if the store is no longer a cluster.
             let wraps =
-                !processes.is_empty() && wrapping_key::decided(tx).await?.as_ref() == Some(key);
+                !processes.is_empty() && wrapping_key::decided(tx).await?.as_deref() == Some(key);
             wraps
                 || blobs::is_any_wrapped_by(tx, key).await?
                 || keys::is_any_sealed_by(tx, key).await?
@@ -104,13 +104,17 @@ pub(crate) async fn lock_unretired_key(tx: &mut Tx<'_>, key: &str) -> Result<()>
     }
 }
 
-/// Stores data keys that were rewrapped with another master key, skipping those that changed since
+/// Stores data keys that were rewrapped with master key `to`, skipping those that changed since
 /// they were read. Returns the number stored.
-pub(crate) async fn rewrap(tx: &mut Tx<'_>, to: String, keys: Vec<Rewrapped>) -> Result<u64> {
-    lock_unretired_key(tx, &to).await?;
+///
+/// # Errors
+/// `KeyRetired`.
+#[command]
+pub async fn rewrap(tx: &mut Tx<'_>, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
+    lock_unretired_key(tx, to).await?;
     let mut done = 0;
     for rewrapped in &keys {
-        done += blobs::rewrap(tx, rewrapped, &to).await?;
+        done += blobs::rewrap(tx, rewrapped, to).await?;
     }
     Ok(done)
 }

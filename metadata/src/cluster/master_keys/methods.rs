@@ -2,10 +2,9 @@
 
 use holdfast_macros::boxed;
 
-use crate::cluster::master_keys::commands::{RetireCondition, retire_master_key, rewrap};
+use crate::cluster::master_keys::commands::RetireCondition;
 use crate::error::Result;
-use crate::handle::{Metadata, run_command};
-use crate::model::Rewrapped;
+use crate::handle::Metadata;
 
 /// Master keys and data keys.
 impl Metadata {
@@ -16,7 +15,7 @@ impl Metadata {
     /// `NotFound`.
     #[boxed]
     pub async fn retire_master_key(&self, key: &str) -> Result<bool> {
-        self.retire(key, RetireCondition::Unused).await
+        self.retire_key_if(key, RetireCondition::Unused).await
     }
 
     /// Retires a master key that no process of the cluster has, and gives up the data that it
@@ -27,22 +26,6 @@ impl Metadata {
     /// `NotFound`.
     #[boxed]
     pub async fn give_up_master_key(&self, key: &str) -> Result<bool> {
-        self.retire(key, RetireCondition::Lost).await
-    }
-
-    async fn retire(&self, key: &str, condition: RetireCondition) -> Result<bool> {
-        let key = key.to_owned();
-        run_command!(self, retire_master_key(key, condition))
-    }
-
-    /// Stores data keys that were rewrapped with master key `to`, skipping those that changed since
-    /// they were read. Returns the number stored.
-    ///
-    /// # Errors
-    /// `KeyRetired`.
-    #[boxed]
-    pub async fn rewrap(&self, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
-        let to = to.to_owned();
-        run_command!(self, rewrap(to, keys))
+        self.retire_key_if(key, RetireCondition::Lost).await
     }
 }

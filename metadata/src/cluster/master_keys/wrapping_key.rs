@@ -53,9 +53,7 @@ pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
     let facts = KeyInventory::read(tx).await?;
     if let Some(key) = facts.replacement() {
         register_master_keys(tx, vec![key.clone()]).await?;
-        let (name, value) = (SETTING, key);
-        let name = name.to_owned();
-        put_setting(tx, name, value).await?;
+        put_setting(tx, SETTING, &key).await?;
     }
     Ok(())
 }
@@ -115,8 +113,7 @@ impl KeyInventory {
     /// Sets the flag that [`was_unshared`] reads if the processes have different master keys.
     pub(crate) async fn note_unshared(&self, tx: &mut Tx<'_>) -> Result<()> {
         if self.is_unshared() && !was_unshared(tx).await? {
-            let (name, value) = (UNSHARED.to_owned(), "true".to_owned());
-            put_setting(tx, name, value).await?;
+            put_setting(tx, UNSHARED, "true").await?;
         }
         Ok(())
     }

@@ -20,11 +20,12 @@ pub async fn init_setting(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<St
 }
 
 /// Sets a setting unconditionally.
-pub(crate) async fn put_setting(tx: &mut Tx<'_>, name: String, value: String) -> Result<()> {
+#[command]
+pub async fn put_setting(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<()> {
     tx.execute(
         "INSERT INTO settings (name, value) VALUES ($1, $2) \
          ON CONFLICT (name) DO UPDATE SET value = excluded.value",
-        values![&name, &value],
+        values![name, value],
     )
     .await?;
     Ok(())

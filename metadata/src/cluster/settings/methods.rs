@@ -8,7 +8,6 @@ use holdfast_types::{Drive, DriveId};
 
 use super::queries;
 use crate::cluster::drives::registration::{number_drives, upsert_drives};
-use crate::cluster::settings::commands::put_setting;
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_command, run_query};
 use crate::identity::keys::root_key::set_root_key;
@@ -19,12 +18,6 @@ use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
 
 /// Settings, policies, keys, drives.
 impl Metadata {
-    /// Sets a setting unconditionally.
-    #[boxed]
-    pub async fn put_setting(&self, key: &str, value: &str) -> Result<()> {
-        run_command!(self, put_setting(key, value))
-    }
-
     /// The policy of this name.
     #[boxed]
     pub async fn policy(&self, name: &str) -> Result<Option<Policy>> {

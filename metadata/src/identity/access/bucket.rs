@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use holdfast_identity::{
     AccessPolicy, Account, AccountId, Acl, ObjectOwnership, PolicyKind, PublicAccessBlock,
 };
-use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::buckets;
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::identity::reads::{self, AccountBy};
 use crate::identity::{AccessRefusal, BucketAccessChange, NewBucketAccess};
@@ -216,47 +216,41 @@ pub(crate) async fn check_object_acl(tx: &mut Tx<'_>, bucket: BucketId, acl: &Ac
     Settings::load(tx, bucket).await?.check_acl(acl)
 }
 
-/// Changes access settings under the bucket's exclusive lock, so that two changes can't both pass
-/// their checks.
-pub(crate) struct ChangeBucketAccess {
-    pub(crate) bucket: BucketId,
-    pub(crate) change: BucketAccessChange,
+/// Changes a bucket's policy, ACL, ownership controls, public access block or website. It holds the
+/// bucket's exclusive lock, so that two changes can't both pass their checks.
+///
+/// # Errors
+/// `NoSuchBucket`, also if another bucket has its name by now; `Refused` if the block or the
+/// ownership controls forbid the change.
+#[command]
+pub async fn change_bucket_access(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    change: BucketAccessChange,
+) -> Result<()> {
+    let bucket = lock(tx, bucket).await?;
+    let owner = account(tx, bucket.owner).await?;
+    let before = Settings::load(tx, bucket.id).await?;
+    let mut after = before.clone();
+    after.change(&owner, &change)?;
+    for name in before.0.keys().filter(|name| !after.0.contains_key(*name)) {
+        buckets::settings::store(tx, bucket.id, name, None).await?;
+    }
+    for (name, value) in &after.0 {
+        if before.0.get(name) != Some(value) {
+            buckets::settings::store(tx, bucket.id, name, Some(value)).await?;
+        }
+    }
+    Ok(())
 }
 
-#[boxed]
-impl Apply for ChangeBucketAccess {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let bucket = self.lock(tx).await?;
-        let owner = account(tx, bucket.owner).await?;
-        let before = Settings::load(tx, bucket.id).await?;
-        let mut after = before.clone();
-        after.change(&owner, &self.change)?;
-        for name in before.0.keys().filter(|name| !after.0.contains_key(*name)) {
-            let sql = "DELETE FROM bucket_settings WHERE bucket_id = $1 AND name = $2";
-            tx.execute(sql, values![bucket.id.0, name]).await?;
-        }
-        for (name, value) in &after.0 {
-            if before.0.get(name) != Some(value) {
-                let sql = "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3) \
-                           ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
-                tx.execute(sql, values![bucket.id.0, name, value]).await?;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl ChangeBucketAccess {
-    /// Locks the bucket exclusively. Fails with `NoSuchBucket` also if another bucket has taken its
-    /// name.
-    async fn lock(&self, tx: &mut Tx<'_>) -> Result<Bucket> {
-        let found = crate::buckets::queries::of_id(tx, self.bucket).await?;
-        let name = found.ok_or(MetadataError::NoSuchBucket)?.name;
-        let locked = buckets::commands::lock_exclusive(tx, &name).await?;
-        (locked.id == self.bucket)
-            .then_some(locked)
-            .ok_or(MetadataError::NoSuchBucket)
-    }
+/// Locks the bucket exclusively. Fails with `NoSuchBucket` also if another bucket has taken its
+/// name.
+async fn lock(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
+    let found = crate::buckets::queries::of_id(tx, bucket).await?;
+    let name = found.ok_or(MetadataError::NoSuchBucket)?.name;
+    let locked = buckets::commands::lock_exclusive(tx, &name).await?;
+    (locked.id == bucket)
+        .then_some(locked)
+        .ok_or(MetadataError::NoSuchBucket)
 }

@@ -9,11 +9,9 @@ use holdfast_macros::boxed;
 use crate::engine::sqlite::settings_cache::{Miss, SettingsCache};
 use crate::error::Result;
 use crate::handle::{Metadata, run_query};
-use crate::identity::access::bucket::ChangeBucketAccess;
 use crate::identity::context::query;
 use crate::identity::{
-    Author, BucketAccessChange, BucketContext, Caller, Context, Generation, SetObjectAcl,
-    rule_authors,
+    Author, BucketContext, Caller, Context, Generation, SetObjectAcl, rule_authors,
 };
 use crate::links::RuleAuthor;
 use crate::model::BucketId;
@@ -72,20 +70,6 @@ impl Metadata {
             rule_authors::identity(bucket, author, parsed)
         )?;
         Ok(identity.map(Author::from))
-    }
-
-    /// Changes a bucket's policy, ACL, ownership controls, public access block or website.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, also if another bucket has its name by now; `Refused` if the block or the
-    /// ownership controls forbid the change.
-    #[boxed]
-    pub async fn change_bucket_access(
-        &self,
-        bucket: BucketId,
-        change: BucketAccessChange,
-    ) -> Result<()> {
-        self.run(ChangeBucketAccess { bucket, change }).await
     }
 
     /// Replaces a version's ACL.

@@ -5,7 +5,6 @@ use holdfast_macros::boxed;
 use super::table;
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_query};
-use crate::identity::console::table::SwapRecord;
 use crate::identity::console::{ConsoleRecord, RecordKind};
 
 /// Sorts after every id.
@@ -51,15 +50,13 @@ impl Metadata {
         read: &ConsoleRecord,
         detail: String,
     ) -> Result<bool> {
-        let (read, detail) = (read.clone(), Some(detail));
-        self.run(SwapRecord { read, detail }).await
+        self.swap_console_record(read, Some(detail)).await
     }
 
     /// Removes a record. Returns false, without a change, if it is no longer as it was `read`.
     #[boxed]
     pub async fn remove_console_record(&self, read: &ConsoleRecord) -> Result<bool> {
-        let (read, detail) = (read.clone(), None);
-        self.run(SwapRecord { read, detail }).await
+        self.swap_console_record(read, None).await
     }
 }
 

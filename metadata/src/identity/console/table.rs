@@ -2,10 +2,8 @@
 //!
 //! No worker cleans the table. Instead, each insert also removes up to 16 expired rows.
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::identity::console::{ConsoleRecord, RecordKind};
 use crate::sql::{Row, Tx, values};
@@ -41,31 +39,24 @@ pub async fn add_console_record(tx: &mut Tx<'_>, record: ConsoleRecord) -> Resul
 
 /// Replaces the detail of a record, or removes the record if `detail` is `None`. Does nothing if
 /// the record has changed since it was read.
-pub(crate) struct SwapRecord {
-    pub(crate) read: ConsoleRecord,
-    pub(crate) detail: Option<String>,
-}
-
-#[boxed]
-impl Apply for SwapRecord {
-    type Outcome = bool;
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let (kind, id, old) = (self.read.kind.as_str(), &self.read.id, &self.read.detail);
-        let changed = match &self.detail {
-            Some(new) => {
-                let sql = "UPDATE console_records SET detail = $4 WHERE kind = $1 AND id = $2 AND detail = $3";
-                tx.execute(sql, values![kind, id, old, new]).await?
-            }
-            None => {
-                let sql = "DELETE FROM console_records WHERE kind = $1 AND id = $2 AND detail = $3";
-                tx.execute(sql, values![kind, id, old]).await?
-            }
-        };
-        Ok(changed > 0)
-    }
+#[command(keeps_settings)]
+pub(super) async fn swap_console_record(
+    tx: &mut Tx<'_>,
+    read: &ConsoleRecord,
+    detail: Option<String>,
+) -> Result<bool> {
+    let (kind, id, old) = (read.kind.as_str(), &read.id, &read.detail);
+    let changed = match &detail {
+        Some(new) => {
+            let sql = "UPDATE console_records SET detail = $4 WHERE kind = $1 AND id = $2 AND detail = $3";
+            tx.execute(sql, values![kind, id, old, new]).await?
+        }
+        None => {
+            let sql = "DELETE FROM console_records WHERE kind = $1 AND id = $2 AND detail = $3";
+            tx.execute(sql, values![kind, id, old]).await?
+        }
+    };
+    Ok(changed > 0)
 }
 
 pub(crate) async fn find(

@@ -46,7 +46,7 @@ async fn retired(tx: &mut Tx<'_>) -> Result<Vec<String>> {
 }
 
 pub(crate) async fn write_retired(tx: &mut Tx<'_>, retired: &[String]) -> Result<()> {
-    settings::commands::put_setting(tx, RETIRED.to_owned(), json(&retired)?).await
+    settings::commands::put_setting(tx, RETIRED, &json(&retired)?).await
 }
 
 /// Whether [`convert_to_slow`] has anything to do.
@@ -85,7 +85,7 @@ pub(crate) async fn convert_to_slow(tx: &mut Tx<'_>) -> Result<()> {
     ] {
         tx.execute(sql, values![]).await?;
     }
-    settings::commands::put_setting(tx, IN_JOURNAL.to_owned(), "1".to_owned()).await?;
+    settings::commands::put_setting(tx, IN_JOURNAL, "1").await?;
     overwrite_deleted(tx, "PRAGMA secure_delete = OFF").await
 }
 

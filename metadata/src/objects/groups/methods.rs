@@ -5,15 +5,14 @@
 use holdfast_macros::boxed;
 use uuid::Uuid;
 
-use super::table;
 use crate::command::{
     CompleteUpload, CopyObject, DeleteObject, DeleteOutcome, Published, PutObject,
 };
 use crate::error::{MetadataError, Result};
-use crate::handle::{Metadata, run_query};
+use crate::handle::Metadata;
 use crate::model::BucketId;
 use crate::objects::groups::staging::{OpenGroup, Staged};
-use crate::objects::groups::{CommitGroup, GROUP_KEY, Group, GroupWrite};
+use crate::objects::groups::{CommitGroup, GROUP_KEY, GroupWrite};
 
 /// Atomic groups. All of these methods fail with `Unavailable` or `Database` if the database cannot
 /// be queried.
@@ -89,14 +88,5 @@ impl Metadata {
             Err(MetadataError::NoSuchUpload) => Err(MetadataError::NoSuchGroup),
             aborted => aborted,
         }
-    }
-
-    /// A group with its writes.
-    ///
-    /// # Errors
-    /// `NoSuchGroup`, `Corrupt`.
-    #[boxed]
-    pub async fn group(&self, bucket: &str, group: Uuid) -> Result<Group> {
-        run_query!(self.reader, table::group(bucket, &group))
     }
 }

@@ -125,7 +125,12 @@ pub(crate) async fn has_pending_copies(
 }
 
 /// Returns a group's state, its writes, and the regions that have all of its bytes.
-pub(crate) async fn group(tx: &mut Tx<'_>, bucket: &str, id: &Uuid) -> Result<Group> {
+///
+/// # Errors
+/// `NoSuchGroup`, `Corrupt`.
+#[query]
+pub async fn group(tx: &mut Tx<'_>, bucket: &str, id: Uuid) -> Result<Group> {
+    let id = &id;
     let regions = Statement::new(
         concat!(
             "WITH own AS (SELECT DISTINCT slices.blob_id FROM group_writes \

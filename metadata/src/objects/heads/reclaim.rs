@@ -9,10 +9,10 @@
 //! The wait between raising the floor and deleting outlasts every such statement, so no writer
 //! starts at a sequence below a deleted head. See `heads.rs` and ADR 22.
 
-use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 
-use crate::engine::apply::Apply;
 use crate::error::Result;
+use crate::handle::MAX_ROWS;
 use crate::model::Reclaimed;
 use crate::objects::heads::{self, Floor};
 use crate::sql::{Reads, Tx};
@@ -26,58 +26,49 @@ const WAIT_MS: u64 = 3_600_000;
 /// millions of years.
 const FLOOR_STEP: u64 = 1 << 24;
 
-/// Runs one step. It processes up to `limit` queued keys, and scans up to `limit` heads for keys
-/// that older releases deleted without queueing them.
-pub(crate) struct ReclaimHeads {
-    pub(crate) limit: usize,
+/// Takes one step towards deleting the rows that deleted keys leave behind. It processes up to
+/// `limit` queued keys, and scans up to `limit` heads for keys that older releases deleted without
+/// queueing them.
+#[command(keeps_settings)]
+pub async fn reclaim_heads(tx: &mut Tx<'_>, limit: usize) -> Result<Reclaimed> {
+    let limit = limit.clamp(1, MAX_ROWS);
+    let backfilled = heads::backfill(tx, limit).await?;
+    let mut reclaimed = process_queue(tx, limit).await?;
+    reclaimed.examined += backfilled;
+    Ok(reclaimed)
 }
 
-#[boxed]
-impl Apply for ReclaimHeads {
-    type Outcome = Reclaimed;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
-        let backfilled = heads::backfill(tx, self.limit).await?;
-        let mut reclaimed = self.process_queue(tx).await?;
-        reclaimed.examined += backfilled;
-        Ok(reclaimed)
+async fn process_queue(tx: &mut Tx<'_>, limit: usize) -> Result<Reclaimed> {
+    let Some(oldest_ms) = heads::oldest_queued_ms(tx).await? else {
+        return Ok(Reclaimed::default());
+    };
+    let (floor, now_ms) = (heads::floor(tx).await?, tx.now_ms());
+    let is_round_over = floor.raised_ms < oldest_ms && oldest_ms <= now_ms;
+    let was_clock_ahead = floor.raised_ms > now_ms + WAIT_MS;
+    if is_round_over || was_clock_ahead {
+        heads::raise_floor(tx, FLOOR_STEP).await?;
+    } else if floor.raised_ms + WAIT_MS <= tx.trusted_ms().min(now_ms) {
+        return delete(tx, limit, floor).await;
     }
+    Ok(Reclaimed::default())
 }
 
-impl ReclaimHeads {
-    async fn process_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
-        let Some(oldest_ms) = heads::oldest_queued_ms(tx).await? else {
-            return Ok(Reclaimed::default());
-        };
-        let (floor, now_ms) = (heads::floor(tx).await?, tx.now_ms());
-        let is_round_over = floor.raised_ms < oldest_ms && oldest_ms <= now_ms;
-        let was_clock_ahead = floor.raised_ms > now_ms + WAIT_MS;
-        if is_round_over || was_clock_ahead {
-            heads::raise_floor(tx, FLOOR_STEP).await?;
-        } else if floor.raised_ms + WAIT_MS <= tx.trusted_ms().min(now_ms) {
-            return self.delete(tx, floor).await;
-        }
-        Ok(Reclaimed::default())
+/// Deletes the unused heads at or below `floor`, and queues the other keys again.
+async fn delete(tx: &mut Tx<'_>, limit: usize, floor: Floor) -> Result<Reclaimed> {
+    let keys = heads::queued(tx, floor.raised_ms, limit).await?;
+    if keys.is_empty() {
+        return Ok(Reclaimed::default());
     }
-
-    /// Deletes the unused heads at or below `floor`, and queues the other keys again.
-    async fn delete(&self, tx: &mut Tx<'_>, floor: Floor) -> Result<Reclaimed> {
-        let keys = heads::queued(tx, floor.raised_ms, self.limit).await?;
-        if keys.is_empty() {
-            return Ok(Reclaimed::default());
+    let (mut batch, mut deletes) = (Reads::new(), Vec::new());
+    for key in &keys {
+        if let Some(sequence) = key.unused_at.filter(|it| *it <= floor.sequence) {
+            deletes.push(batch.add(key.delete_head(tx.dialect(), sequence)));
         }
-        let (mut batch, mut deletes) = (Reads::new(), Vec::new());
-        for key in &keys {
-            if let Some(sequence) = key.unused_at.filter(|it| *it <= floor.sequence) {
-                deletes.push(batch.add(key.delete_head(tx.dialect(), sequence)));
-            }
-            batch.extend([key.dequeue(), key.requeue(tx.now_ms())]);
-        }
-        let mut rows = tx.fetch_batch(&batch).await?;
-        Ok(Reclaimed {
-            examined: keys.len() as u64,
-            heads: deletes.into_iter().filter_map(|it| rows.row(it)).count() as u64,
-        })
+        batch.extend([key.dequeue(), key.requeue(tx.now_ms())]);
     }
+    let mut rows = tx.fetch_batch(&batch).await?;
+    Ok(Reclaimed {
+        examined: keys.len() as u64,
+        heads: deletes.into_iter().filter_map(|it| rows.row(it)).count() as u64,
+    })
 }

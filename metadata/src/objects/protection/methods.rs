@@ -36,12 +36,6 @@ impl Metadata {
         self.run(command).await
     }
 
-    /// This region's progress in the scan for underprotected blobs.
-    #[boxed]
-    pub async fn protection_scan(&self) -> Result<Scan> {
-        run_query!(self.reader, protection::scan(&self.inner.region))
-    }
-
     /// Saves this region's progress in the scan for underprotected blobs.
     ///
     /// # Errors

@@ -15,7 +15,6 @@ use crate::handle::{Metadata, run_query};
 use crate::placement::drive_numbers::{DriveNumbers, PackedPlacement, UnknownNumber};
 use crate::placement::index::current::{self, CurrentPlacement, Placed};
 use crate::placement::index::read::{self, SetRow};
-use crate::placement::index::update::UpdateIndex;
 use crate::placement::index::{MemberWalk, Members, PlacementSet, SetFilter, SetWalk, Stage};
 use crate::placement::placements::numbers;
 use crate::repair::{BlobWithDebts, FragmentDebt};
@@ -49,7 +48,7 @@ impl Metadata {
             false => UPDATE_POSTGRES,
         };
         let floor = self.queue_floors().changed_blobs;
-        self.run(UpdateIndex { limit, floor }).await
+        self.index_blobs(limit, floor).await
     }
 
     /// Reports the progress of the *backfill*, which indexes the blobs that are older than the

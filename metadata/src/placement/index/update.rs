@@ -10,12 +10,11 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 use holdfast_types::BlobId;
 
 use super::bit;
 use super::current::{self, CurrentPlacement, Placed};
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::placement::drive_numbers::NUMBER_LEN;
 use crate::placement::placements::numbers;
@@ -30,13 +29,6 @@ const UNREADABLE: &str = "?";
 /// the lowest first. This value is for sets with too few fragments to rebuild. Only another region
 /// can repair them, so they sort last.
 const BEYOND_PARITY: i64 = 1000;
-
-/// Indexes up to `limit` blobs, and returns whether more are pending.
-pub(crate) struct UpdateIndex {
-    pub(crate) limit: usize,
-    /// Lower bound on the change numbers in the queue.
-    pub(crate) floor: u64,
-}
 
 /// The properties that all members of a set share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,34 +55,29 @@ struct Member {
     bytes: u64,
 }
 
-#[boxed]
-impl Apply for UpdateIndex {
-    type Outcome = bool;
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        // Locking this row serializes the updates.
-        let sql =
-            "UPDATE placement_index SET updates = updates + 1 RETURNING updates, backfill_after";
-        let state = tx.fetch_one(sql, values![]).await?;
-        let state = state.ok_or(MetadataError::NotFound("placement index"))?;
-        let mut blobs = take_queued(tx, self.floor, self.limit).await?;
-        let mut has_more = blobs.len() == self.limit;
-        if let (false, Some(after)) = (has_more, state.optional_bytes(1)?) {
-            let remaining = self.limit - blobs.len();
-            let older = take_backfill(tx, &after, remaining).await?;
-            has_more = older.len() == remaining;
-            blobs.extend(older);
-        }
-        let mut blobs: Vec<BlobId> = blobs.into_iter().flatten().collect();
-        blobs.sort_unstable();
-        blobs.dedup();
-        if !blobs.is_empty() {
-            index(tx, &blobs, state.number(0)?).await?;
-        }
-        Ok(has_more)
+/// Indexes up to `limit` blobs, and returns whether more are pending. `floor` is a lower bound on
+/// the change numbers in the queue.
+#[command(keeps_settings)]
+pub(super) async fn index_blobs(tx: &mut Tx<'_>, limit: usize, floor: u64) -> Result<bool> {
+    // Locking this row serializes the updates.
+    let sql = "UPDATE placement_index SET updates = updates + 1 RETURNING updates, backfill_after";
+    let state = tx.fetch_one(sql, values![]).await?;
+    let state = state.ok_or(MetadataError::NotFound("placement index"))?;
+    let mut blobs = take_queued(tx, floor, limit).await?;
+    let mut has_more = blobs.len() == limit;
+    if let (false, Some(after)) = (has_more, state.optional_bytes(1)?) {
+        let remaining = limit - blobs.len();
+        let older = take_backfill(tx, &after, remaining).await?;
+        has_more = older.len() == remaining;
+        blobs.extend(older);
     }
+    let mut blobs: Vec<BlobId> = blobs.into_iter().flatten().collect();
+    blobs.sort_unstable();
+    blobs.dedup();
+    if !blobs.is_empty() {
+        index(tx, &blobs, state.number(0)?).await?;
+    }
+    Ok(has_more)
 }
 
 /// Dequeues up to `limit` blobs. A corrupt id is returned as `None`, so that it can't block the

@@ -11,6 +11,7 @@
 //! since the attempt began. The fragments of the losing attempt remain recorded as strays.
 
 use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, FragmentId, Generation, Region};
 
 use crate::cluster::drives;
@@ -143,15 +144,15 @@ impl SwitchPlacement {
     }
 }
 
-/// Abandons an attempt. Its fragments can be deleted after the grace period, which lets late writes
-/// finish, instead of at the end of their reservation. Does nothing if the attempt's switch did
-/// commit.
-pub(crate) async fn abandon_move(
-    tx: &mut Tx<'_>,
-    blob: BlobId,
-    region: Region,
-    generation: Generation,
-) -> Result<()> {
+/// Records that a move in this region has ended without a switch. Its fragments can be deleted
+/// after the grace period, which lets late writes finish, instead of at the end of their
+/// reservation. Does nothing if the switch did commit.
+///
+/// # Errors
+/// `Unavailable`, `Database`. The written fragments then stay until their reservation expires.
+#[command]
+pub async fn abandon_move(tx: &mut Tx<'_>, blob: BlobId, generation: Generation) -> Result<()> {
+    let region = tx.region.clone();
     strays::expire_generation(tx, &blob, &region, generation).await
 }
 

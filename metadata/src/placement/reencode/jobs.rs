@@ -8,7 +8,6 @@ use std::slice;
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
-use holdfast_types::Region;
 use uuid::Uuid;
 
 use super::regions;
@@ -97,13 +96,14 @@ pub async fn set_reencode_state(
     Ok(job)
 }
 
-/// Takes the lease of the oldest running job that no other worker holds.
-pub(crate) async fn claim_job(
+/// Leases the oldest running job that no other worker holds, for `lease_ms`.
+#[command]
+pub async fn claim_reencode(
     tx: &mut Tx<'_>,
-    region: Region,
     holder: Uuid,
     lease_ms: u64,
 ) -> Result<Option<ReencodeJob>> {
+    let region = tx.region.clone();
     if tx.has_regions() {
         regions::end_finished_jobs(tx).await?;
     }

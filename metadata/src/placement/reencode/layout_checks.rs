@@ -15,10 +15,12 @@
 //! - Requests only add rows, and completing a check removes only its own row. A change that happens
 //!   during a check therefore causes another check.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
 use crate::error::Result;
+use crate::handle::MAX_ROWS;
 use crate::model::{Attributes, Bucket};
 use crate::placement::BLOB;
 use crate::placement::placements::{self, PackedBlob};
@@ -167,11 +169,13 @@ pub(crate) async fn due(
     rows.iter().map(read).collect()
 }
 
-/// Counts a region's checks, up to `limit`.
-pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, limit: usize) -> Result<u64> {
+/// How many layout checks this region has, postponed ones included. The count stops at 10,000.
+#[query]
+pub async fn pending_layout_checks(tx: &mut Tx<'_>) -> Result<u64> {
+    let region = tx.region.clone();
     let sql =
         "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 LIMIT $2) AS pending";
-    tx.number_or_zero(sql, values![region.as_str(), limit])
+    tx.number_or_zero(sql, values![region.as_str(), MAX_ROWS])
         .await
 }
 

@@ -5,18 +5,15 @@
 //! objects that use it.
 
 use holdfast_macros::boxed;
-use holdfast_types::{BlobId, Generation};
-use uuid::Uuid;
+use holdfast_types::BlobId;
 
 use super::queries;
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::BucketId;
 use crate::placement::owners;
-use crate::placement::reencode::commands::abandon_move;
-use crate::placement::reencode::jobs::claim_job;
 use crate::placement::reencode::{
-    BeginMove, BeginOutcome, BlobOwners, Cursor, JobState, LayoutCheck, ReencodeJob, SaveJob,
+    BeginMove, BeginOutcome, BlobOwners, Cursor, JobState, LayoutCheck, SaveJob,
     SettleLayoutChecks, SwitchOutcome, SwitchPlacement, VisitedBlob, layout_checks,
 };
 
@@ -91,13 +88,6 @@ impl Metadata {
         .await
     }
 
-    /// How many layout checks this region has, postponed ones included. The count stops at 10,000.
-    #[boxed]
-    pub async fn pending_layout_checks(&self) -> Result<u64> {
-        let region = &self.inner.region;
-        run_query!(self.reader, layout_checks::count(region, MAX_ROWS))
-    }
-
     /// Completes or postpones layout checks.
     ///
     /// # Errors
@@ -126,24 +116,6 @@ impl Metadata {
             Err(MetadataError::SourceChanged) => Ok(SwitchOutcome::Not),
             outcome => outcome,
         }
-    }
-
-    /// Records that a move in this region has ended without a switch. This is harmless if the
-    /// switch did commit.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`. The written fragments then stay until their reservation expires.
-    #[boxed]
-    pub async fn abandon_move(&self, blob: BlobId, generation: Generation) -> Result<()> {
-        let region = &self.inner.region;
-        run_command!(self, abandon_move(blob, region, generation))
-    }
-
-    /// Leases a running job that no other worker holds, for `lease_ms`.
-    #[boxed]
-    pub async fn claim_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
-        let region = self.inner.region.clone();
-        run_command!(self, claim_job(region, holder, lease_ms))
     }
 
     /// Saves a job's progress and renews its lease. Returns the job's current state, or `None` if

@@ -13,9 +13,7 @@ use crate::cluster::marks;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
-use crate::recovery::restore_points::rows::{
-    self, note_incomplete, note_lost_rows, note_truncation, update,
-};
+use crate::recovery::restore_points::rows::{self, note_truncation, update};
 use crate::recovery::restore_points::{Hold, RestorePoint, Truncation};
 use crate::recovery::row_journal::Survey;
 
@@ -86,22 +84,6 @@ impl Metadata {
     #[boxed]
     pub async fn incomplete_restore_points(&self) -> Result<BTreeSet<(String, String)>> {
         Ok(run_query!(self.reader, rows::read())?.incomplete)
-    }
-
-    /// Sets this region's part of [`Self::incomplete_restore_points`].
-    #[boxed]
-    pub async fn note_incomplete_restore_points(&self, names: &[String]) -> Result<()> {
-        let region = self.region().as_str();
-        run_command!(self, note_incomplete(region, names))
-    }
-
-    /// Makes this region's journal a restore point, and stops all deletion. Call this when a drill
-    /// (a comparison of the journal with the database) has found rows that the database lacks. Only
-    /// for PostgreSQL.
-    #[boxed]
-    pub async fn note_lost_rows(&self) -> Result<()> {
-        let region = self.region();
-        run_command!(self, note_lost_rows(region))
     }
 
     /// Makes the state before a truncation a restore point, and stops all deletion.

@@ -19,7 +19,6 @@
 //! operator may still return to a much newer state, which would discard those writes.
 
 use holdfast_metadata_macros::{command, query};
-use holdfast_types::Region;
 use uuid::Uuid;
 
 use super::ledger::{Break, DriveEvidence, Ledger};
@@ -132,14 +131,16 @@ pub(crate) async fn note_truncation(tx: &mut Tx<'_>, truncation: Truncation) -> 
     Ok(is_new)
 }
 
-/// Creates a restore point at the end of `region`'s journal, and stops all deletion. Called when a
-/// test replay of that journal (a *drill*) has found rows that the database lacks.
-pub(crate) async fn note_lost_rows(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+/// Creates a restore point at the end of this region's journal, and stops all deletion. Call this
+/// when a test replay of that journal (a *drill*) has found rows that the database lacks. Only for
+/// PostgreSQL.
+#[command]
+pub async fn note_lost_rows(tx: &mut Tx<'_>) -> Result<()> {
     let mut ledger = lock(tx).await?;
     let journal = state::all(tx)
         .await?
         .into_iter()
-        .find(|it| it.region == region);
+        .find(|it| it.region == tx.region);
     if let Some(head) = journal.and_then(|it| it.head())
         && ledger.add_drill(head)
     {
@@ -149,17 +150,15 @@ pub(crate) async fn note_lost_rows(tx: &mut Tx<'_>, region: Region) -> Result<()
     Ok(())
 }
 
-/// Replaces the list of points that `region`'s drives can't recover with `names`.
-pub(crate) async fn note_incomplete(
-    tx: &mut Tx<'_>,
-    region: String,
-    names: Vec<String>,
-) -> Result<()> {
+/// Replaces the list of points that this region's drives can't recover with `names`.
+#[command]
+pub async fn note_incomplete_restore_points(tx: &mut Tx<'_>, names: &[String]) -> Result<()> {
+    let region = tx.region.to_string();
     let mut ledger = lock(tx).await?;
     ledger.incomplete.retain(|it| it.0 != region);
     ledger
         .incomplete
-        .extend(names.into_iter().map(|it| (region.clone(), it)));
+        .extend(names.iter().map(|it| (region.clone(), it.clone())));
     write(tx, &ledger).await
 }
 

@@ -10,7 +10,7 @@ use holdfast_macros::boxed;
 use crate::engine::{Extent, Reader};
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
-use crate::recovery::row_journal::state::{self, BeginChain, end_chain, record_gap, trim_queue};
+use crate::recovery::row_journal::state::{self, trim_queue};
 use crate::recovery::row_journal::{Confirmation, RecoveryPoint, RegionJournal};
 
 impl Metadata {
@@ -42,24 +42,6 @@ impl Metadata {
     pub async fn trim_journal_queue(&self) -> Result<bool> {
         let floor = self.queue_floors().journal_queue;
         run_command!(self, trim_queue(floor))
-    }
-
-    /// Records that files are missing from this region's chain before the stamp `gap`. The journal
-    /// then starts a new walk, so that a recovery does not need those files.
-    #[boxed]
-    pub async fn record_journal_gap(&self, gap: u64) -> Result<()> {
-        let region = self.region();
-        run_command!(self, record_gap(region, gap))
-    }
-
-    /// Ends this region's chain, so that all tables are copied again.
-    pub(crate) async fn end_chain(&self) -> Result<()> {
-        let region = self.region();
-        run_command!(self, end_chain(region))
-    }
-
-    pub(crate) async fn begin_chain(&self, begin: BeginChain) -> Result<()> {
-        self.run(begin).await
     }
 
     pub(crate) async fn journal_snapshot(&self) -> Result<Reader> {

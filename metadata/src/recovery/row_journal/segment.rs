@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::catalog::{Catalog, decode_record, key_of, table_of};
 use super::file::{Entry, Trailer, WALK_CHANGE_NUMBER, encode_cells};
-use super::state::{self, BeginChain, MAX_LAG_ROWS, Snapshot, Walk, server_run};
+use super::state::{self, MAX_LAG_ROWS, Snapshot, Walk, server_run};
 use super::{Confirmation, FileName, JournalError, RegionJournal, SegmentId, Survey, truncation};
 use crate::Metadata;
 use crate::engine::Reader;
@@ -133,13 +133,8 @@ impl SegmentWriter {
             drop(reader);
         }
         self.keep_state_before_truncation(sink).await?;
-        let (region, writer) = (self.region.clone(), self.id);
         self.metadata
-            .begin_chain(BeginChain {
-                region,
-                writer,
-                expected: recorded,
-            })
+            .begin_chain(&self.region, self.id, recorded)
             .await?;
         Ok(None)
     }

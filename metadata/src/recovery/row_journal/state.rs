@@ -7,6 +7,7 @@
 //! changed row into a queue table, where it stays until every region has stored it.
 
 use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -249,44 +250,39 @@ impl Snapshot {
 
 /// Begins a chain, unless the region's record has changed since `expected`. From then on, the queue
 /// keeps its rows for this chain.
-pub(crate) struct BeginChain {
-    pub(super) region: Region,
-    pub(super) writer: Uuid,
-    pub(super) expected: Option<RegionJournal>,
-}
-
-#[boxed]
-impl Apply for BeginChain {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // After a dump and reload, the queue has rows with another server's transaction ids. Delete
-        // those that this server has not reached, or every segment would take them for new changes.
-        let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
-                       CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
-        tx.execute(foreign, values![]).await?;
-        let expected = self.expected.as_ref();
-        let earlier = expected.map(|it| it.progress.clone()).unwrap_or_default();
-        let progress = json(&Progress {
-            head: None,
-            queue_file: None,
-            walk: None,
-            writer: self.writer,
-            ..earlier
-        })?;
-        let sql = concat!(
-            "INSERT INTO journal_regions AS own VALUES ($1, ",
-            source!(),
-            ", 0, '{}', (SELECT last_value FROM journal_numbers), 1, 0, 0, $2, $3) \
-             ON CONFLICT (region) DO UPDATE SET source = excluded.source, next_transaction = 0, running = '{}', \
-             change_number = excluded.change_number, stamp = own.stamp + 1, base = 0, gap = 0, progress = $3, \
-             since_ms = CASE WHEN own.base > 0 AND own.source <> '' THEN $2 ELSE own.since_ms END WHERE own.stamp = $4"
-        );
-        let (now_ms, stamp) = (tx.now_ms(), expected.map_or(0, |it| it.stamp));
-        tx.execute(sql, values![self.region.as_str(), now_ms, &progress, stamp])
-            .await?;
-        Ok(())
-    }
+#[command]
+pub(super) async fn begin_chain(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    writer: Uuid,
+    expected: Option<RegionJournal>,
+) -> Result<()> {
+    // After a dump and reload, the queue has rows with another server's transaction ids. Delete
+    // those that this server has not reached, or every segment would take them for new changes.
+    let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
+                   CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
+    tx.execute(foreign, values![]).await?;
+    let expected = expected.as_ref();
+    let earlier = expected.map(|it| it.progress.clone()).unwrap_or_default();
+    let progress = json(&Progress {
+        head: None,
+        queue_file: None,
+        walk: None,
+        writer,
+        ..earlier
+    })?;
+    let sql = concat!(
+        "INSERT INTO journal_regions AS own VALUES ($1, ",
+        source!(),
+        ", 0, '{}', (SELECT last_value FROM journal_numbers), 1, 0, 0, $2, $3) \
+         ON CONFLICT (region) DO UPDATE SET source = excluded.source, next_transaction = 0, running = '{}', \
+         change_number = excluded.change_number, stamp = own.stamp + 1, base = 0, gap = 0, progress = $3, \
+         since_ms = CASE WHEN own.base > 0 AND own.source <> '' THEN $2 ELSE own.since_ms END WHERE own.stamp = $4"
+    );
+    let (now_ms, stamp) = (tx.now_ms(), expected.map_or(0, |it| it.stamp));
+    tx.execute(sql, values![region.as_str(), now_ms, &progress, stamp])
+        .await?;
+    Ok(())
 }
 
 /// A segment that is on the drives, and not yet recorded in the database.
@@ -366,20 +362,23 @@ pub(crate) async fn trim_queue(tx: &mut Tx<'_>, floor: u64) -> Result<bool> {
         == TRIM_ROWS)
 }
 
-/// Sets [`RegionJournal::gap`].
-pub(crate) async fn record_gap(tx: &mut Tx<'_>, region: Region, gap: u64) -> Result<()> {
+/// Records in [`RegionJournal::gap`] that files are missing from this region's chain before the
+/// stamp `gap`. The journal then starts a new walk, so that a recovery does not need those files.
+#[command]
+pub async fn record_journal_gap(tx: &mut Tx<'_>, gap: u64) -> Result<()> {
     let sql = "UPDATE journal_regions SET gap = $2, \
                since_ms = CASE WHEN base > 0 AND base >= gap THEN $3 ELSE since_ms END WHERE region = $1";
-    let now_ms = tx.now_ms();
+    let (region, now_ms) = (tx.region.clone(), tx.now_ms());
     tx.execute(sql, values![region.as_str(), gap, now_ms])
         .await?;
     Ok(())
 }
 
-/// Makes the region's writer begin a new chain.
-pub(crate) async fn end_chain(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+/// Ends this region's chain, so that its writer begins a new one and copies all tables again.
+#[command]
+pub(crate) async fn end_chain(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "UPDATE journal_regions SET source = '', since_ms = $2 WHERE region = $1";
-    let now_ms = tx.now_ms();
+    let (region, now_ms) = (tx.region.clone(), tx.now_ms());
     tx.execute(sql, values![region.as_str(), now_ms]).await?;
     Ok(())
 }

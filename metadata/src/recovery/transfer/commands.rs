@@ -42,8 +42,6 @@ pub async fn assign_drives_to_node(
     settings: Vec<(&'static str, String)>,
 ) -> Result<()> {
     for (name, value) in &settings {
-        let (name, value) = (*name, value.clone());
-        let name = name.to_owned();
         put_setting(tx, name, value).await?;
     }
     put_node(tx, node).await?;

@@ -10,7 +10,7 @@ use crate::buckets::settings::SetBucketSetting;
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_command, run_query};
 use crate::model::BucketId;
-use crate::regions::bucket_replication::{SetRegionState, SetReplicationRules, set_outage};
+use crate::regions::bucket_replication::{SetReplicationRules, set_outage};
 use crate::regions::destinations::ReplicationRule;
 use crate::regions::{Outage, RegionState};
 use crate::snapshots::copies::is_any_pending_in;
@@ -71,8 +71,7 @@ impl Metadata {
     /// Declares a region down, so that buckets can be set to accept writes without it.
     #[boxed]
     pub async fn region_down(&self, region: &Region) -> Result<()> {
-        self.run(SetRegionState(region.clone(), RegionState::Down))
-            .await
+        self.set_region_state(region, RegionState::Down).await
     }
 
     /// Sets how a bucket's writes behave while a region is down.
@@ -106,7 +105,6 @@ impl Metadata {
                 }
             }
         }
-        self.run(SetRegionState(region.clone(), RegionState::Up))
-            .await
+        self.set_region_state(region, RegionState::Up).await
     }
 }

@@ -12,12 +12,12 @@ use holdfast_macros::boxed;
 
 use super::queries;
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
 use crate::model::BucketId;
-use crate::placement::reencode::{BeginOutcome, SwitchOutcome};
-use crate::regions::copying::commands::{BeginCopies, SettleCopies};
+use crate::placement::reencode::BeginOutcome;
+use crate::regions::BeginCopy;
+use crate::regions::copying::commands::begin_copies;
 use crate::regions::copying::{CopyPageRequest, CopyQueueId, QueuedCopy};
-use crate::regions::{BeginCopy, SettleCopy};
 
 /// Copies between regions. All of these methods fail with `Unavailable` or `Database` if the
 /// database cannot be queried.
@@ -96,17 +96,6 @@ impl Metadata {
         let targets = copies.iter().flat_map(|copy| &copy.targets);
         let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
         self.number_drives(drives.into_iter()).await?;
-        self.run(BeginCopies(copies)).await
-    }
-
-    /// Commits finished copies in one transaction. For each, it creates the blob's placement (the
-    /// list of drives that hold its fragments in the region), and removes the pending copy. Skips
-    /// blobs that already have a placement there or were deleted.
-    ///
-    /// # Errors
-    /// The change may have been committed despite an error.
-    #[boxed]
-    pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<SwitchOutcome>> {
-        self.run(SettleCopies(copies)).await
+        run_command!(self, begin_copies(copies))
     }
 }

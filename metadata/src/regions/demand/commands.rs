@@ -10,12 +10,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, FragmentId, Region};
 
 use super::table;
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::placement::{blobs, debts, placements, strays};
 use crate::regions::demand::ReadReport;
@@ -92,123 +90,100 @@ pub async fn release_ended_copies(tx: &mut Tx<'_>, limit: usize) -> Result<usize
 }
 
 /// Records when copies were last read.
-pub(crate) struct RecordReads {
-    pub(crate) region: Region,
-    pub(crate) read_ms: BTreeMap<BlobId, u64>,
-}
-
-#[boxed]
-impl Apply for RecordReads {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let mut writes = Vec::with_capacity(self.read_ms.len());
-        for (blob, read_ms) in &self.read_ms {
-            writes.push(table::record_read(blob, &self.region, *read_ms));
-        }
-        tx.run_sequentially(&writes).await
+#[command(keeps_settings)]
+pub(super) async fn record_reads(tx: &mut Tx<'_>, read_ms: BTreeMap<BlobId, u64>) -> Result<()> {
+    let region = tx.region.clone();
+    let mut writes = Vec::with_capacity(read_ms.len());
+    for (blob, read_ms) in &read_ms {
+        writes.push(table::record_read(blob, &region, *read_ms));
     }
+    tx.run_sequentially(&writes).await
 }
 
 /// Queues copies on demand as far as the budget allows.
-pub(crate) struct QueueCopies {
-    pub(crate) region: Region,
-    pub(crate) policy: String,
-    pub(crate) budget_bytes: u64,
-    pub(crate) blobs: BTreeSet<BlobId>,
-}
-
-#[boxed]
-impl Apply for QueueCopies {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (region, policy) = (&self.region, self.policy.as_str());
-        let (mut reads, mut lens) = (Reads::new(), Vec::with_capacity(self.blobs.len()));
-        for blob in &self.blobs {
-            reads.push(blobs::locked_state(blob));
-            lens.push((blob, reads.add(len_if_absent(blob, region))));
-        }
-        let used = reads.add(Statement::new(
-            "SELECT bytes FROM demand_totals WHERE region = $1 AND policy = $2 FOR UPDATE",
-            values![region.as_str(), policy],
-        ));
-        let mut rows = tx.fetch_batch(&reads).await?;
-        let used_bytes = rows.row(used).map_or(Ok(0), |row| row.number(0))?;
-        let mut free_bytes = self.budget_bytes.saturating_sub(used_bytes);
-        let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
-        for (blob, len) in lens {
-            let len = rows.row(len).map(|row| row.number(0)).transpose()?;
-            if let Some(len) = len.filter(|len| *len <= free_bytes) {
-                free_bytes -= len;
-                totals.add(len);
-                writes.extend(table::queue(blob, region, policy, len, tx.now_ms()));
-            }
-        }
-        writes.push(totals.write(region, policy));
-        tx.run_sequentially(&writes).await
+#[command(keeps_settings)]
+pub(super) async fn queue_within_budget(
+    tx: &mut Tx<'_>,
+    policy: &str,
+    budget_bytes: u64,
+    blobs: BTreeSet<BlobId>,
+) -> Result<()> {
+    let region = &tx.region.clone();
+    let (mut reads, mut lens) = (Reads::new(), Vec::with_capacity(blobs.len()));
+    for blob in &blobs {
+        reads.push(blobs::locked_state(blob));
+        lens.push((blob, reads.add(len_if_absent(blob, region))));
     }
+    let used = reads.add(Statement::new(
+        "SELECT bytes FROM demand_totals WHERE region = $1 AND policy = $2 FOR UPDATE",
+        values![region.as_str(), policy],
+    ));
+    let mut rows = tx.fetch_batch(&reads).await?;
+    let used_bytes = rows.row(used).map_or(Ok(0), |row| row.number(0))?;
+    let mut free_bytes = budget_bytes.saturating_sub(used_bytes);
+    let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
+    for (blob, len) in lens {
+        let len = rows.row(len).map(|row| row.number(0)).transpose()?;
+        if let Some(len) = len.filter(|len| *len <= free_bytes) {
+            free_bytes -= len;
+            totals.add(len);
+            writes.extend(table::queue(blob, region, policy, len, tx.now_ms()));
+        }
+    }
+    writes.push(totals.write(region, policy));
+    tx.run_sequentially(&writes).await
 }
 
 /// Drops copies on demand and returns their number. Their fragments are recorded as *strays*, which
-/// are deleted only after a grace period, so that reads in progress can finish.
-pub(crate) struct DropCopies {
-    pub(crate) region: Region,
-    pub(crate) policy: String,
-    /// For each blob, a region with a full copy that the caller can reach.
-    pub(crate) holders: BTreeMap<BlobId, Region>,
-}
-
-#[boxed]
-impl Apply for DropCopies {
-    type Outcome = u64;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        let (region, policy) = (&self.region, self.policy.as_str());
-        let (mut reads, mut copies) = (Reads::new(), Vec::with_capacity(self.holders.len()));
-        for (blob, holder) in &self.holders {
-            // The command `region forget` takes this lock before it removes the holder's full copy,
-            // so the two can't remove the last two copies at once.
-            reads.push(blobs::locked_state(blob));
-            copies.push((blob, reads.add(droppable(blob, region, policy, holder))));
-        }
-        let mut rows = tx.fetch_batch(&reads).await?;
-        let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
-        let (mut fragments, mut damaged) = (strays::Leftovers::new(), Vec::new());
-        for (blob, placed) in copies {
-            let placed = rows.take(placed);
-            let Some(first) = placed.first() else {
-                continue;
-            };
-            totals.subtract(first.number(4)?);
-            totals.dropped += 1;
-            damaged.extend(first.truth(5)?.then_some(blob));
-            writes.extend(table::remove(blob, region));
-            for row in &placed {
-                let placement = placements::read(row, 0, region)?;
-                let last = placement.generation.0.max(row.small(3)?);
-                totals.last_generation = totals.last_generation.max(last);
-                let len = placement.layout.fragment_len(row.number(4)?);
-                for (index, drive) in placements::numbers(&placement.drives) {
-                    let fragment = FragmentId {
-                        blob: *blob,
-                        region: region.clone(),
-                        generation: placement.generation,
-                        index,
-                    };
-                    fragments.extend((drive != 0).then_some(((drive, fragment), len)));
-                }
+/// are deleted only after a grace period, so that reads in progress can finish. `holders` has for
+/// each blob a region with a full copy that the caller can reach.
+#[command(keeps_settings)]
+pub(super) async fn drop_copies(
+    tx: &mut Tx<'_>,
+    policy: &str,
+    holders: BTreeMap<BlobId, Region>,
+) -> Result<u64> {
+    let region = &tx.region.clone();
+    let (mut reads, mut copies) = (Reads::new(), Vec::with_capacity(holders.len()));
+    for (blob, holder) in &holders {
+        // The command `region forget` takes this lock before it removes the holder's full copy,
+        // so the two can't remove the last two copies at once.
+        reads.push(blobs::locked_state(blob));
+        copies.push((blob, reads.add(droppable(blob, region, policy, holder))));
+    }
+    let mut rows = tx.fetch_batch(&reads).await?;
+    let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
+    let (mut fragments, mut damaged) = (strays::Leftovers::new(), Vec::new());
+    for (blob, placed) in copies {
+        let placed = rows.take(placed);
+        let Some(first) = placed.first() else {
+            continue;
+        };
+        totals.subtract(first.number(4)?);
+        totals.dropped += 1;
+        damaged.extend(first.truth(5)?.then_some(blob));
+        writes.extend(table::remove(blob, region));
+        for row in &placed {
+            let placement = placements::read(row, 0, region)?;
+            let last = placement.generation.0.max(row.small(3)?);
+            totals.last_generation = totals.last_generation.max(last);
+            let len = placement.layout.fragment_len(row.number(4)?);
+            for (index, drive) in placements::numbers(&placement.drives) {
+                let fragment = FragmentId {
+                    blob: *blob,
+                    region: region.clone(),
+                    generation: placement.generation,
+                    index,
+                };
+                fragments.extend((drive != 0).then_some(((drive, fragment), len)));
             }
         }
-        strays::record_all(tx, &fragments).await?;
-        writes.push(totals.write(region, policy));
-        tx.run_sequentially(&writes).await?;
-        for blob in damaged {
-            debts::delete_stale(tx, blob, region).await?;
-        }
-        Ok(totals.dropped)
     }
+    strays::record_all(tx, &fragments).await?;
+    writes.push(totals.write(region, policy));
+    tx.run_sequentially(&writes).await?;
+    for blob in damaged {
+        debts::delete_stale(tx, blob, region).await?;
+    }
+    Ok(totals.dropped)
 }

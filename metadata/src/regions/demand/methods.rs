@@ -11,7 +11,6 @@ use super::queries;
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::regions::demand::ColdCopy;
-use crate::regions::demand::commands::{DropCopies, QueueCopies, RecordReads};
 
 /// Copies on demand in this handle's region. All of these methods fail with `Unavailable` or
 /// `Database` if the database cannot be queried.
@@ -41,8 +40,7 @@ impl Metadata {
         if read_ms.is_empty() {
             return Ok(());
         }
-        let region = self.region().clone();
-        self.run(RecordReads { region, read_ms }).await
+        self.record_reads(read_ms).await
     }
 
     /// Queues those of `blobs` that need a copy and fit into the policy's budget.
@@ -59,13 +57,7 @@ impl Metadata {
         if blobs.is_empty() {
             return Ok(());
         }
-        self.run(QueueCopies {
-            region: self.region().clone(),
-            policy: policy.to_owned(),
-            budget_bytes,
-            blobs,
-        })
-        .await
+        self.queue_within_budget(policy, budget_bytes, blobs).await
     }
 
     /// Drops copies of a policy, and returns their number. A copy is dropped only if the region
@@ -82,11 +74,6 @@ impl Metadata {
         if holders.is_empty() {
             return Ok(0);
         }
-        self.run(DropCopies {
-            region: self.region().clone(),
-            policy: policy.to_owned(),
-            holders,
-        })
-        .await
+        self.drop_copies(policy, holders).await
     }
 }

@@ -11,8 +11,7 @@ use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{BucketId, MAX_COUNTED_ROWS};
 use crate::repair::audit::{
-    AuditSize, BlobAudit, BlobPage, FragmentAudit, NamedDrive, OwnerName, VersionAudit,
-    VersionCursor,
+    AuditSize, BlobAudit, BlobPage, FragmentAudit, NamedDrive, VersionAudit, VersionCursor,
 };
 
 /// Audit queries. All of them fail with `Unavailable` or `Database` if the database cannot be
@@ -104,11 +103,5 @@ impl Metadata {
             }
         };
         run_query!(self.snapshot, queries::found(number, fragment))
-    }
-
-    /// Returns the owners that refer to a blob.
-    #[boxed]
-    pub async fn audit_owners(&self, blob: BlobId, limit: usize) -> Result<Vec<OwnerName>> {
-        run_query!(self.snapshot, queries::owners(&blob, limit))
     }
 }

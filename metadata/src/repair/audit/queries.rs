@@ -406,26 +406,19 @@ pub(crate) async fn found(
 }
 
 /// Returns the versions that refer to a blob or, if there are none, the uploads that do.
-pub(crate) async fn owners(tx: &mut Tx<'_>, blob: &BlobId, limit: usize) -> Result<Vec<OwnerName>> {
+#[query(snapshot)]
+pub async fn audit_owners(tx: &mut Tx<'_>, blob: BlobId, limit: usize) -> Result<Vec<OwnerName>> {
     let rows = tx
         .fetch(
             concat!("SELECT b.name, v.key, v.version_id, v.sequence FROM slices s JOIN versions v ON v.uid = s.owner \
              LEFT JOIN buckets b ON b.bucket_id = v.bucket_id WHERE s.blob_id = $1 \
              UNION ALL SELECT b.name, k.key, ", in_history!(), ", k.sequence FROM slices s JOIN kept_versions k ON k.uid = s.owner \
              LEFT JOIN buckets b ON b.bucket_id = k.bucket_id WHERE s.blob_id = $1 ORDER BY 1, 2, 4 LIMIT $2"),
-            values![blob, limit],
+            values![&blob, limit],
         )
         .await?;
-    let mut owners = Vec::with_capacity(rows.len());
-    for row in &rows {
-        owners.push(OwnerName {
-            bucket: row.optional_text(0)?,
-            key: row.bytes(1)?,
-            version_id: Some(row.text(2)?),
-        });
-    }
-    if !owners.is_empty() {
-        return Ok(owners);
+    if !rows.is_empty() {
+        return rows.iter().map(read_owning_version).collect();
     }
     let rows = tx
         .fetch(
@@ -433,17 +426,24 @@ pub(crate) async fn owners(tx: &mut Tx<'_>, blob: &BlobId, limit: usize) -> Resu
              LEFT JOIN group_writes g ON g.uid = p.uid \
              JOIN uploads u ON u.upload_id = p.upload_id \
              LEFT JOIN buckets b ON b.bucket_id = u.bucket_id WHERE s.blob_id = $1 LIMIT $2",
-            values![blob, limit],
+            values![&blob, limit],
         )
         .await?;
-    for row in &rows {
-        owners.push(OwnerName {
-            bucket: row.optional_text(0)?,
-            key: row.bytes(1)?,
-            version_id: None,
-        });
-    }
-    Ok(owners)
+    rows.iter().map(read_owner).collect()
+}
+
+fn read_owner(row: &Row) -> Result<OwnerName> {
+    Ok(OwnerName {
+        bucket: row.optional_text(0)?,
+        key: row.bytes(1)?,
+        version_id: None,
+    })
+}
+
+fn read_owning_version(row: &Row) -> Result<OwnerName> {
+    let mut owner = read_owner(row)?;
+    owner.version_id = Some(row.text(2)?);
+    Ok(owner)
 }
 
 /// Versions that refer to a blob and are locked at `now_ms`.
@@ -465,13 +465,5 @@ pub async fn audit_locked_owners(
             values![&blob, now_ms, limit],
         )
         .await?;
-    rows.iter()
-        .map(|row| {
-            Ok(OwnerName {
-                bucket: row.optional_text(0)?,
-                key: row.bytes(1)?,
-                version_id: Some(row.text(2)?),
-            })
-        })
-        .collect()
+    rows.iter().map(read_owning_version).collect()
 }

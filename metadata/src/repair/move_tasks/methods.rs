@@ -9,7 +9,7 @@ use super::table;
 use crate::cluster::lease::Fence;
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_query};
-use crate::repair::move_tasks::table::{ClaimTask, CollectTasks, PostTasks, ReportTask, TaskOwner};
+use crate::repair::move_tasks::table::{CollectTasks, PostTasks, TaskOwner};
 use crate::repair::move_tasks::{COPY_WORKER, ClaimedTask, CollectedTasks};
 
 /// Shared tasks.
@@ -80,7 +80,7 @@ impl Metadata {
         if !run_query!(self.reader, table::has_claimable(queue))? {
             return Ok(None);
         }
-        let claimed = self.run(ClaimTask(queue.to_owned())).await?;
+        let claimed = self.claim_next_task(queue).await?;
         Ok(claimed.map(|(task, lease, generation, jobs)| ClaimedTask {
             jobs,
             term: Fence::held(lease.clone(), generation, Instant::now()),
@@ -98,6 +98,6 @@ impl Metadata {
     pub async fn report_task(&self, outcome: Option<String>) -> Result<()> {
         let task = self.fence.as_ref().and_then(Fence::task);
         let task = task.ok_or(MetadataError::NotFound("task"))?;
-        self.run(ReportTask { task, outcome }).await
+        self.renew_task_claim(task, outcome).await
     }
 }

@@ -11,6 +11,7 @@
 //!   take a task back only between two such transactions.
 
 use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 
 use crate::engine::apply::Apply;
 use crate::error::Result;
@@ -148,9 +149,6 @@ pub(crate) async fn has_claimable(tx: &mut Tx<'_>, queue: &str) -> Result<bool> 
     tx.exists(next_task!(), values![queue]).await
 }
 
-/// Claims the next task of a queue, and returns its number, lease, generation and jobs.
-pub(crate) struct ClaimTask(pub(crate) String);
-
 macro_rules! claim {
     ($locking:literal) => {
         concat!(
@@ -162,45 +160,34 @@ macro_rules! claim {
     };
 }
 
-#[boxed]
-impl Apply for ClaimTask {
-    type Outcome = Option<(u64, String, u64, String)>;
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
-        let sql = tx
-            .dialect()
-            .pick(claim!(""), claim!(" FOR UPDATE SKIP LOCKED"));
-        let until_ms = tx.now_ms() + CLAIM_MS;
-        let row = tx
-            .fetch_one(sql, values![self.0.as_str(), until_ms])
-            .await?;
-        row.map(|row| Ok((row.number(0)?, row.text(1)?, row.number(2)?, row.text(3)?)))
-            .transpose()
-    }
+/// Claims the next task of a queue, and returns its number, lease, generation and jobs.
+#[command(keeps_settings)]
+pub(super) async fn claim_next_task(
+    tx: &mut Tx<'_>,
+    queue: &str,
+) -> Result<Option<(u64, String, u64, String)>> {
+    let sql = tx
+        .dialect()
+        .pick(claim!(""), claim!(" FOR UPDATE SKIP LOCKED"));
+    let until_ms = tx.now_ms() + CLAIM_MS;
+    let row = tx.fetch_one(sql, values![queue, until_ms]).await?;
+    row.map(|row| Ok((row.number(0)?, row.text(1)?, row.number(2)?, row.text(3)?)))
+        .transpose()
 }
 
 /// Renews a claim, and records the task's outcome if there is one.
-pub(crate) struct ReportTask {
-    pub(crate) task: u64,
-    pub(crate) outcome: Option<String>,
-}
-
-#[boxed]
-impl Apply for ReportTask {
-    type Outcome = ();
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let sql = "UPDATE move_tasks SET claimed_until_ms = $2, outcome = COALESCE($3, outcome) \
-                   WHERE task_number = $1";
-        let until_ms = tx.now_ms() + CLAIM_MS;
-        tx.execute(sql, values![self.task, until_ms, self.outcome.as_deref()])
-            .await?;
-        Ok(())
-    }
+#[command(keeps_settings)]
+pub(super) async fn renew_task_claim(
+    tx: &mut Tx<'_>,
+    task: u64,
+    outcome: Option<String>,
+) -> Result<()> {
+    let sql = "UPDATE move_tasks SET claimed_until_ms = $2, outcome = COALESCE($3, outcome) \
+               WHERE task_number = $1";
+    let until_ms = tx.now_ms() + CLAIM_MS;
+    tx.execute(sql, values![task, until_ms, outcome.as_deref()])
+        .await?;
+    Ok(())
 }
 
 /// Locks a task's row until the transaction ends, and returns whether the task still exists.

@@ -12,12 +12,12 @@ use holdfast_macros::boxed;
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
-use crate::snapshots::base_denies::{BaseDenies, set_base_denies};
+use crate::snapshots::base_denies::BaseDenies;
 use crate::snapshots::forks::{self, CreateFork, Inherit, OBJECTS_AT_ONCE, end_fork};
 use crate::snapshots::kept::CheckKeptVersions;
 use crate::snapshots::prune::{self, Prune};
 use crate::snapshots::restore;
-use crate::snapshots::review::{self, Review, Work, update_flags};
+use crate::snapshots::review::{self, Work, update_flags};
 use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
 
 /// Number of buckets that are processed concurrently, because the database may be distant.
@@ -56,16 +56,6 @@ impl Metadata {
             denies,
         })
         .await
-    }
-
-    /// Sets whether the Deny statements of a fork's base bucket also apply to the fork.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `History`.
-    #[boxed]
-    pub async fn set_base_denies(&self, name: &str, denies: BaseDenies) -> Result<()> {
-        let name = name.to_owned();
-        run_command!(self, set_base_denies(name, denies))
     }
 
     /// Requests that the worker turn a fork into an ordinary bucket, which no longer needs its
@@ -166,7 +156,7 @@ impl Metadata {
     async fn do_history_work(&self, work: Work, bucket: BucketId) -> Result<bool> {
         match work {
             Work::Review => {
-                if self.run(Review(bucket)).await? {
+                if self.review_history(bucket).await? {
                     run_command!(self, update_flags(bucket))?;
                 }
             }

@@ -15,10 +15,9 @@ use crate::handle::{Metadata, run_query};
 use crate::model::{
     Bucket, Detail, ListPage, ListQuery, LookupResult, Version, VersionSelector, Versioning,
 };
-use crate::objects::listing::scan::MAX_PAGE;
+use crate::snapshots::Point;
 use crate::snapshots::listing::{self, Listing, StoreRanges};
 use crate::snapshots::view::View;
-use crate::snapshots::{DiffCursor, DiffPage, Point, diff};
 use crate::sql::Tx;
 
 impl Metadata {
@@ -162,26 +161,6 @@ impl Metadata {
                 tracing::debug!(%error, "can't read the rest of a snapshot's sparse range");
             }
         });
-    }
-
-    /// The keys below `prefix` that differ between two points, or between a point and the present.
-    /// A page examines up to `limit` recorded changes, 1,000 at most.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `History`.
-    #[boxed]
-    pub async fn diff(
-        &self,
-        bucket: &Bucket,
-        (from, to): (&Point, Option<&Point>),
-        prefix: &[u8],
-        after: Option<&DiffCursor>,
-        limit: usize,
-    ) -> Result<DiffPage> {
-        run_query!(
-            self.snapshot,
-            diff::page(bucket, (from, to), prefix, after, limit.clamp(1, MAX_PAGE))
-        )
     }
 }
 

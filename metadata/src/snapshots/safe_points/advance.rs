@@ -7,7 +7,7 @@
 //! queue their own copies, so the check queues only copies that are not already pending.
 
 use holdfast_macros::boxed;
-use holdfast_metadata_macros::query;
+use holdfast_metadata_macros::{command, query};
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -124,53 +124,53 @@ pub async fn due_safe_points(tx: &mut Tx<'_>) -> Result<DuePoints> {
 
 /// Begins a cut in each of these buckets, in one round trip. Returns the cuts in the order of their
 /// buckets.
-pub(crate) struct BeginPoints(pub(crate) Vec<BucketId>);
-
-#[boxed]
-impl Apply for BeginPoints {
-    type Outcome = Vec<Cut>;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>> {
-        const BUCKET: &[Column] = &[Column::Number("wanted")];
-        macro_rules! with_points {
-            ($before:literal, $after:literal) => {
-                ListSql::new(BUCKET, concat!($before, " WHERE bucket_id {IN_LIST} AND (SELECT 1 FROM safe_points \
-                    WHERE safe_points.bucket_id = histories.bucket_id LIMIT 1) IS NOT NULL", $after))
-            };
-        }
-        static LOCK: ListSql =
-            with_points!("SELECT 1 FROM histories", " ORDER BY bucket_id FOR UPDATE");
-        static COUNT: ListSql = with_points!("UPDATE histories SET last_cut = last_cut + 1", "");
-        static INSERT: ListSql = with_points!(
-            "INSERT INTO cuts (bucket_id, cut) SELECT bucket_id, last_cut FROM histories",
-            " RETURNING bucket_id, cut"
-        );
-        let listed = list(self.0.iter().map(|it| [it.0]))?;
-        let (now_ms, max_skew_ms) = (tx.now_ms(), tx.max_clock_skew_ms());
-        let mut reads = Reads::new();
-        reads.extend([&LOCK, &COUNT].map(|sql| sql.with(tx, values![&listed])));
-        let inserted = reads.add(INSERT.with(tx, values![&listed]));
-        for bucket in &self.0 {
-            reads.push(Statement::new(
+#[command(keeps_settings)]
+pub(super) async fn begin_point_cuts(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec<Cut>> {
+    const BUCKET: &[Column] = &[Column::Number("wanted")];
+    macro_rules! with_points {
+        ($before:literal, $after:literal) => {
+            ListSql::new(
+                BUCKET,
                 concat!(
-                    "UPDATE safe_points SET next_cut = (SELECT last_cut FROM histories WHERE bucket_id = $3), \
-                     begun_ms = $1, as_of_ms = CASE WHEN cut IS NULL THEN 0 ELSE ",
-                    as_of_ms!("100000"),
-                    " END WHERE bucket_id = $3 AND ",
-                    needs_cut!("$1", "$4")
+                    $before,
+                    " WHERE bucket_id {IN_LIST} AND (SELECT 1 FROM safe_points \
+                WHERE safe_points.bucket_id = histories.bucket_id LIMIT 1) IS NOT NULL",
+                    $after
                 ),
-                values![now_ms, max_skew_ms, bucket.0, INTERVAL_MS],
-            ));
-        }
-        let mut cuts = Vec::new();
-        for row in tx.fetch_batch(&reads).await?.take(inserted) {
-            let (bucket, number) = (BucketId(row.signed(0)?), row.number(1)?);
-            cuts.push(Cut { bucket, number });
-        }
-        cuts.sort_by_key(|it| it.bucket);
-        Ok(cuts)
+            )
+        };
     }
+    static LOCK: ListSql =
+        with_points!("SELECT 1 FROM histories", " ORDER BY bucket_id FOR UPDATE");
+    static COUNT: ListSql = with_points!("UPDATE histories SET last_cut = last_cut + 1", "");
+    static INSERT: ListSql = with_points!(
+        "INSERT INTO cuts (bucket_id, cut) SELECT bucket_id, last_cut FROM histories",
+        " RETURNING bucket_id, cut"
+    );
+    let listed = list(buckets.iter().map(|it| [it.0]))?;
+    let (now_ms, max_skew_ms) = (tx.now_ms(), tx.max_clock_skew_ms());
+    let mut reads = Reads::new();
+    reads.extend([&LOCK, &COUNT].map(|sql| sql.with(tx, values![&listed])));
+    let inserted = reads.add(INSERT.with(tx, values![&listed]));
+    for bucket in buckets {
+        reads.push(Statement::new(
+            concat!(
+                "UPDATE safe_points SET next_cut = (SELECT last_cut FROM histories WHERE bucket_id = $3), \
+                 begun_ms = $1, as_of_ms = CASE WHEN cut IS NULL THEN 0 ELSE ",
+                as_of_ms!("100000"),
+                " END WHERE bucket_id = $3 AND ",
+                needs_cut!("$1", "$4")
+            ),
+            values![now_ms, max_skew_ms, bucket.0, INTERVAL_MS],
+        ));
+    }
+    let mut cuts = Vec::new();
+    for row in tx.fetch_batch(&reads).await?.take(inserted) {
+        let (bucket, number) = (BucketId(row.signed(0)?), row.number(1)?);
+        cuts.push(Cut { bucket, number });
+    }
+    cuts.sort_by_key(|it| it.bucket);
+    Ok(cuts)
 }
 
 /// The result of checking some pages of the next point.

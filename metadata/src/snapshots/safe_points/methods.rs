@@ -8,7 +8,7 @@ use holdfast_types::Region;
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
-use crate::snapshots::safe_points::advance::{self, BeginPoints};
+use crate::snapshots::safe_points::advance;
 use crate::snapshots::safe_points::recover::{self, save_loss_snapshot};
 use crate::snapshots::safe_points::{self, align};
 use crate::snapshots::{
@@ -51,7 +51,7 @@ impl Metadata {
     /// worker `history-cuts`.
     #[boxed]
     pub async fn begin_safe_points(&self, buckets: Vec<BucketId>) -> Result<()> {
-        let cuts = self.run(BeginPoints(buckets)).await?;
+        let cuts = self.begin_point_cuts(&buckets).await?;
         self.confirm_cuts(cuts).await
     }
 
