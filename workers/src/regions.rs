@@ -25,7 +25,6 @@ mod source;
 mod throttle;
 mod transfers;
 
-use std::fmt;
 use std::time::Duration;
 
 use holdfast_erasure::Blobs;
@@ -207,14 +206,6 @@ impl Worker for Copier {
             state += ", backfilling older objects";
         }
         self.stats.describe(&state)
-    }
-}
-
-impl fmt::Debug for Copier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Copier")
-            .field("region", self.metadata.region())
-            .finish_non_exhaustive()
     }
 }
 

@@ -10,7 +10,6 @@
 //! failed check is retried later and does not block the others.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -216,12 +215,6 @@ impl Worker for Lifecycle {
             ));
         }
         text
-    }
-}
-
-impl fmt::Debug for Lifecycle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lifecycle").finish_non_exhaustive()
     }
 }
 

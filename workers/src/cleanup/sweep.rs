@@ -19,7 +19,6 @@
 mod policy;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -284,14 +283,6 @@ impl Worker for Sweeper {
             "{} blobs removed, {kept} waiting for a drive to come back",
             self.swept_blobs
         )
-    }
-}
-
-impl fmt::Debug for Sweeper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sweeper")
-            .field("region", &self.region)
-            .finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Posts events to a webhook, and classifies its responses.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,14 +22,9 @@ pub(super) enum PostOutcome {
 }
 
 /// Why an event was not accepted, as a message for an operator.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub(super) struct Refusal(pub(super) String);
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// A destination for events.
 #[boxed]

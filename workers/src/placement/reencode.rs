@@ -372,10 +372,6 @@ impl Worker for Reencoder {
         text
     }
 
-    fn subject(&self) -> Option<String> {
-        None
-    }
-
     fn advance(&self) -> Option<ProgressCounts> {
         let progress = &self.active.as_ref()?.job.progress;
         (progress.stage == Stage::Moving).then(|| ProgressCounts {

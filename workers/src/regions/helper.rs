@@ -10,7 +10,6 @@
 //! only one can commit.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -185,11 +184,5 @@ impl Worker for CopyHelper {
             "for another process, {} tasks in progress",
             self.tasks.len()
         ))
-    }
-}
-
-impl fmt::Debug for CopyHelper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CopyHelper").finish_non_exhaustive()
     }
 }
