@@ -43,11 +43,7 @@ impl Worker for HistoryCuts {
         let cut_count = self.metadata.take_due_cuts().await?;
         self.has_timed_cuts = cut_count.is_some();
         self.cut_count += cut_count.unwrap_or(0);
-        Ok(if cut_count > Some(0) {
-            Progress::Busy
-        } else {
-            Progress::Idle
-        })
+        Ok(Progress::busy_if(cut_count > Some(0)))
     }
 
     fn wakeup_queue(&mut self) -> Option<Queue> {
@@ -95,11 +91,7 @@ impl Worker for HistoryJobs {
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let steps = self.metadata.maintain_history().await?;
         self.steps += steps;
-        Ok(if steps > 0 {
-            Progress::Busy
-        } else {
-            Progress::Idle
-        })
+        Ok(Progress::busy_if(steps > 0))
     }
 
     fn wakeup_queue(&mut self) -> Option<Queue> {

@@ -27,6 +27,16 @@ pub enum Progress {
     Idle,
 }
 
+impl Progress {
+    pub(crate) const fn busy_if(has_more_work: bool) -> Self {
+        if has_more_work {
+            Self::Busy
+        } else {
+            Self::Idle
+        }
+    }
+}
+
 /// The progress of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProgressCounts {

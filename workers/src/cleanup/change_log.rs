@@ -72,11 +72,7 @@ impl Worker for LogTrimmer {
                  delivered"
             );
         }
-        Ok(if trimmed.passed + trimmed.forced == 0 {
-            Progress::Idle
-        } else {
-            Progress::Busy
-        })
+        Ok(Progress::busy_if(trimmed.passed + trimmed.forced > 0))
     }
 
     fn wakeup_queue(&mut self) -> Option<Queue> {

@@ -133,11 +133,7 @@ impl Worker for MetadataMaintenance {
             self.reclaimed_keys += reclaimed.heads;
             examined_keys = reclaimed.examined;
         }
-        Ok(if done + examined_keys == 0 {
-            Progress::Idle
-        } else {
-            Progress::Busy
-        })
+        Ok(Progress::busy_if(done + examined_keys > 0))
     }
 
     fn wakeup_queue(&mut self) -> Option<Queue> {

@@ -33,6 +33,7 @@ use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_types::{Drive, DriveId, FragmentIndex, FragmentStore};
 use tokio::time::Instant;
 
+use crate::healing::debt_on;
 use crate::placement::moves::Selection;
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -206,11 +207,7 @@ impl LostDrives {
         let is_known = |index: FragmentIndex| placed.owed.iter().any(|debt| debt.index == index);
         (placed.blob.fragments())
             .filter(|(drive, id)| self.lost.contains(drive) && !is_known(id.index))
-            .map(|(drive, fragment)| Debt {
-                fragment,
-                drive: Some(drive),
-                kind: DebtKind::Missing,
-            })
+            .map(|(drive, fragment)| debt_on(drive, fragment, DebtKind::Missing))
             .collect()
     }
 

@@ -15,6 +15,7 @@ use holdfast_metadata::repair::samples::Share;
 use holdfast_types::{BlobId, BlobLocation};
 use tokio::sync::watch;
 
+use crate::healing::object_names;
 use crate::worker::{Progress, WorkError, Worker};
 
 /// The results of the checks since the process started.
@@ -109,17 +110,7 @@ impl ParitySampler {
                     .send_modify(|report| report.incomplete_blobs += 1);
             }
             ParityCheck::Wrong { stripe, fragments } => {
-                let owners = self
-                    .metadata
-                    .audit_owners(location.blob, MAX_REPORTED_OBJECTS)
-                    .await?;
-                let objects: Vec<String> = owners
-                    .iter()
-                    .map(|owner| {
-                        let bucket = owner.bucket.as_deref().unwrap_or("?");
-                        format!("{bucket}/{}", String::from_utf8_lossy(&owner.key))
-                    })
-                    .collect();
+                let objects = object_names(&self.metadata, location.blob).await?;
                 tracing::error!(
                     blob = %location.blob, stripe, ?fragments, ?objects,
                     "a blob's parity does not match its data: a lost fragment would be rebuilt \
@@ -182,8 +173,6 @@ impl Worker for ParitySampler {
 
 /// Number of blobs per page.
 const PAGE: usize = 500;
-/// Maximum number of objects that the report of wrong parity names.
-const MAX_REPORTED_OBJECTS: usize = 3;
 /// Minimum pause between two cycles.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 

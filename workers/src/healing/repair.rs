@@ -396,10 +396,7 @@ impl Repairer {
             self.next_count = Instant::now();
             self.handle.debts_changed();
         }
-        match round.cleared_debts > 0 || self.count.is_some() || self.strays.is_some() {
-            true => Progress::Busy,
-            false => Progress::Idle,
-        }
+        Progress::busy_if(round.cleared_debts > 0 || self.count.is_some() || self.strays.is_some())
     }
 }
 

@@ -17,10 +17,11 @@ use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind, VersionId, VersionSelector};
 use holdfast_metadata::repair::audit::OwnerName;
 use holdfast_metadata::repair::samples::Sample;
-use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Placement, Region};
+use holdfast_types::{BlobId, BlobLocation, Placement, Region};
 use tokio::sync::watch;
 
 use crate::healing::verify::content::{Content, HashOutcome, Reader};
+use crate::healing::{debt_on, object_names};
 use crate::worker::{Progress, WorkError, Worker};
 
 /// Results of read-back sampling since the process started.
@@ -151,7 +152,7 @@ impl Sampler {
                     DebtKind::Corrupt
                 }
             };
-            debts.push(debt(drive, &fragment, kind));
+            debts.push(debt_on(drive, fragment, kind));
         }
         problems.extend(self.hash(location).await?);
         Ok(match (problems.is_empty(), unreached) {
@@ -217,17 +218,7 @@ impl Sampler {
                 self.report.send_modify(|report| report.unreached += 1);
             }
             SampleOutcome::Damaged(problems, debts) => {
-                let owners = self
-                    .metadata
-                    .audit_owners(blob, MAX_REPORTED_OBJECTS)
-                    .await?;
-                let objects: Vec<String> = owners
-                    .iter()
-                    .map(|owner| {
-                        let bucket = owner.bucket.as_deref().unwrap_or("?");
-                        format!("{bucket}/{}", String::from_utf8_lossy(&owner.key))
-                    })
-                    .collect();
+                let objects = object_names(&self.metadata, blob).await?;
                 tracing::error!(
                     %blob, stage, ?objects, wrong = ?problems,
                     "a sampled write failed its read-back check"
@@ -239,14 +230,6 @@ impl Sampler {
             }
         }
         Ok(())
-    }
-}
-
-fn debt(drive: DriveId, fragment: &FragmentId, kind: DebtKind) -> Debt {
-    Debt {
-        fragment: fragment.clone(),
-        drive: Some(drive),
-        kind,
     }
 }
 
@@ -301,8 +284,6 @@ impl Worker for Sampler {
 
 /// Interval between polls for due samples.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum number of objects named in an error message.
-const MAX_REPORTED_OBJECTS: usize = 3;
 
 #[cfg(test)]
 mod tests;

@@ -369,10 +369,7 @@ impl DrainPlanner {
                 progress.obstacle.clone_from(&pass.obstacle);
             }
         });
-        Ok(match has_moved {
-            true => Progress::Busy,
-            false => Progress::Idle,
-        })
+        Ok(Progress::busy_if(has_moved))
     }
 
     fn count_rebuilt(&self, outcome: &Outcome, offline: &BTreeSet<DriveId>) {

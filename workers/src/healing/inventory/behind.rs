@@ -14,13 +14,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::model::DebtKind;
 use holdfast_metadata::placement::walk::PlacementWalk;
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 
 use super::walk::{LIST_PAGE, NEWEST, OLDEST, expected_by};
 use super::{Inventory, PAGE};
 use crate::cluster::marks::Marks;
+use crate::healing::debt_on;
 use crate::worker::WorkError;
 
 /// The state of these comparisons.
@@ -205,11 +206,7 @@ impl Inventory {
         let mut debts = Vec::new();
         for fragment in expected_ids {
             match self.is_missing(drive, &fragment).await {
-                Some(true) => debts.push(Debt {
-                    fragment,
-                    drive: Some(drive),
-                    kind: DebtKind::Missing,
-                }),
+                Some(true) => debts.push(debt_on(drive, fragment, DebtKind::Missing)),
                 Some(false) => {}
                 None => return Ok(false),
             }

@@ -4,12 +4,13 @@
 //! quarantined, unless it is young or may be the only intact copy.
 
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::model::DebtKind;
 use holdfast_metadata::repair::inventory::{ClassifyFragment, FoundFragment, FragmentClass};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, FragmentId, StoreError};
 
 use super::{Inventory, InventoryReport};
+use crate::healing::debt_on;
 use crate::worker::WorkError;
 
 impl Inventory {
@@ -29,11 +30,7 @@ impl Inventory {
         drive: DriveId,
         fragment: &FragmentId,
     ) -> Result<(), WorkError> {
-        let debt = Debt {
-            fragment: fragment.clone(),
-            drive: Some(drive),
-            kind: DebtKind::Missing,
-        };
+        let debt = debt_on(drive, fragment.clone(), DebtKind::Missing);
         // The debt is recorded only if the placement still names the drive.
         let report = ReportDebts { debts: vec![debt] };
         Ok(self.metadata.report_debts(report).await?)

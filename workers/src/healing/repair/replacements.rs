@@ -21,10 +21,11 @@ use futures::{StreamExt as _, stream};
 use holdfast_erasure::FragmentCheck;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::model::DebtKind;
 use holdfast_metadata::repair::{BlobWithDebts, DueStray};
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Placement, StoreError};
 
+use crate::healing::debt_on;
 use crate::placement::moves::Mover;
 
 const READS_AT_ONCE: usize = 32;
@@ -195,11 +196,7 @@ async fn read_all(mover: &Mover, reads: Vec<Read>) -> Result<Vec<usize>, Metadat
             FragmentCheck::Corrupt(_) => DebtKind::Corrupt,
         };
         tracing::warn!(drive = %read.drive, fragment = %read.fragment, ?kind, "a fragment failed its read-back: keeping the old copy until it is repaired");
-        debts.push(Debt {
-            fragment: read.fragment,
-            drive: Some(read.drive),
-            kind,
-        });
+        debts.push(debt_on(read.drive, read.fragment, kind));
     }
     if !debts.is_empty() {
         mover.metadata.report_debts(ReportDebts { debts }).await?;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_metadata::repair::samples::{SampleRule, Share};
-use holdfast_types::{DriveState, FragmentIndex};
+use holdfast_types::{DriveState, FragmentId, FragmentIndex};
 
 use super::*;
 use crate::testing::{HOUR_MS, World};

@@ -8,6 +8,8 @@ use holdfast_metadata::model::{Debt, DebtKind, Version};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobLocation;
 
+use crate::healing::debt_on;
+
 /// Reads every fragment of a version and compares the parity with the data. Returns the first
 /// damage found, or `None` if all fragments are intact. Queues missing and damaged fragments for
 /// repair.
@@ -48,11 +50,7 @@ async fn debts_of(blobs: &Blobs, location: &BlobLocation) -> Vec<Debt> {
             FragmentCheck::Corrupt(_) => DebtKind::Corrupt,
             FragmentCheck::Valid | FragmentCheck::Unreadable(_) => continue,
         };
-        debts.push(Debt {
-            fragment,
-            drive: Some(drive),
-            kind,
-        });
+        debts.push(debt_on(drive, fragment, kind));
     }
     debts
 }

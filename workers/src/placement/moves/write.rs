@@ -5,13 +5,14 @@
 //! repair.
 
 use holdfast_erasure::{Blobs, CopyError, FragmentCheck, RebuildError, RebuildOutcome};
-use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::model::DebtKind;
 use holdfast_metadata::repair::BlobWithDebts;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobLocation, DriveId, FragmentId, FragmentIndex};
 
 use super::plan::no_drive;
 use super::{Action, JobState, Role, Run, Step};
+use crate::healing::debt_on;
 
 impl Run<'_> {
     /// Does the steps of a job, and keeps only those whose fragment is durable.
@@ -76,11 +77,8 @@ impl Run<'_> {
                 return None;
             }
         };
-        work.debts.push(Debt {
-            fragment: location.fragment_id(step.index),
-            drive: Some(from),
-            kind,
-        });
+        work.debts
+            .push(debt_on(from, location.fragment_id(step.index), kind));
         None
     }
 

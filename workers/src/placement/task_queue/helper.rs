@@ -141,10 +141,7 @@ impl Worker for MoveWorker {
         }
         let pace = u32::from(task.style.pace_percent.clamp(1, 100));
         self.rest = began.elapsed().min(MAX_REST) * (100 - pace) / pace;
-        Ok(match self.rest.is_zero() {
-            true => Progress::Busy,
-            false => Progress::Idle,
-        })
+        Ok(Progress::busy_if(self.rest.is_zero()))
     }
 
     fn wakeup_queue(&mut self) -> Option<Queue> {

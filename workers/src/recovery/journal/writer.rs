@@ -236,11 +236,7 @@ impl JournalWriter {
             Ok(())
         };
         self.await_commit(trim).await?;
-        Ok(if is_walking {
-            Progress::Busy
-        } else {
-            Progress::Idle
-        })
+        Ok(Progress::busy_if(is_walking))
     }
 
     async fn store(&mut self, walk_rows: usize) -> Result<Option<Confirmation>, JournalError> {
