@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser};
-use clap::{Args, Command as Line, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, Args, Command as Line, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast_admin_cli::command::{StoreCommand, TopicCommand};
 use holdfast_net::server::Network;
 use holdfast_types::{Layout, Region};
@@ -65,6 +65,23 @@ fn without_empty_variables(mut line: Line) -> Line {
         line = line.mut_subcommand(name, without_empty_variables);
     }
     line
+}
+
+/// Adds `switch()` to the attributes of an argument.
+trait Switch {
+    /// Accepts `--flag` for true, or `--flag=BOOL`.
+    fn switch(self) -> Self;
+}
+
+impl Switch for Arg {
+    fn switch(self) -> Self {
+        self.value_name("BOOL")
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_missing_value("true")
+            .hide_possible_values(true)
+            .value_parser(BoolishValueParser::new())
+    }
 }
 
 /// Parses a folder path and expands a leading `~`.
@@ -131,16 +148,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "N", env = "HOLDFAST_DRIVES", value_parser = drive_count)]
     pub(crate) drives: Option<u16>,
     /// At the first start, accept drives that share a disk or are on the system disk.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        env = "HOLDFAST_SHARED_DISK",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        hide_possible_values = true,
-        value_parser = BoolishValueParser::new()
-    )]
+    #[arg(long, env = "HOLDFAST_SHARED_DISK", switch())]
     pub(crate) shared_disk: Option<bool>,
     /// Create this bucket at every start if it does not exist. May be given several times.
     #[arg(
@@ -211,66 +219,21 @@ pub(crate) struct S3Args {
     pub(crate) trusted_proxies: Vec<Network>,
     /// Accept the requests of applications that were written for MinIO. Implies --signature-v2, --any-region and
     /// --drop-leading-slashes, allows every origin, and creates buckets without a public access block.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        env = "HOLDFAST_MINIO_COMPAT",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        hide_possible_values = true,
-        value_parser = BoolishValueParser::new()
-    )]
+    #[arg(long, env = "HOLDFAST_MINIO_COMPAT", switch())]
     pub(crate) minio_compat: Option<bool>,
     /// Accept Signature Version 2 for all requests, or with =false for none. By default only download links and forms
     /// may use it, because it signs less of a request than Version 4.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        env = "HOLDFAST_SIGNATURE_V2",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        hide_possible_values = true,
-        value_parser = BoolishValueParser::new()
-    )]
+    #[arg(long, env = "HOLDFAST_SIGNATURE_V2", switch())]
     pub(crate) signature_v2: Option<bool>,
     /// Accept S3 requests that are signed for any region, as a MinIO without a region does.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        env = "HOLDFAST_ANY_REGION",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        hide_possible_values = true,
-        value_parser = BoolishValueParser::new()
-    )]
+    #[arg(long, env = "HOLDFAST_ANY_REGION", switch())]
     pub(crate) any_region: Option<bool>,
     /// Read the key `/a` as `a`, as MinIO does. Stored keys that begin with a slash can't be reached while it is set.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        env = "HOLDFAST_DROP_LEADING_SLASHES",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        hide_possible_values = true,
-        value_parser = BoolishValueParser::new()
-    )]
+    #[arg(long, env = "HOLDFAST_DROP_LEADING_SLASHES", switch())]
     pub(crate) drop_leading_slashes: Option<bool>,
     /// Create buckets with ACLs enabled (ObjectWriter) and no public access block, for
     /// applications that upload with `public-read`.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        env = "HOLDFAST_NEW_BUCKET_ACLS",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        hide_possible_values = true,
-        value_parser = BoolishValueParser::new()
-    )]
+    #[arg(long, env = "HOLDFAST_NEW_BUCKET_ACLS", switch())]
     pub(crate) new_bucket_acls: Option<bool>,
 }
 
