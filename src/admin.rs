@@ -1,7 +1,7 @@
 //! `holdfast admin`: finds the server for the commands of `holdfast-admin-cli`, and runs those that need no server.
 
 pub(crate) mod certs;
-mod local;
+pub(crate) mod local;
 mod master_keys;
 mod metadata;
 mod recover;
@@ -10,6 +10,7 @@ mod relocate;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use holdfast_admin::KeyPair;
 use holdfast_admin_cli::client::endpoint::Endpoint;
 use holdfast_admin_cli::client::{Connection, Credentials};
 use holdfast_admin_cli::out;
@@ -64,14 +65,27 @@ impl Connection for ConnectionArgs {
 pub(crate) fn key_from_data(data: &Path) -> anyhow::Result<Key> {
     let file = root_key_file(data);
     match read_root_key(&file)? {
-        Some(pair) => Ok(Key {
-            access_key: pair.access_key,
-            secret_key: pair.secret_key,
-        }),
+        Some(pair) => Ok(signing_key(pair)),
         None => bail!(
             "no key to sign with: set {ACCESS_KEY} and {SECRET_KEY}, or give the --data folder of \
              the server ({} is not there)",
             file.display()
         ),
+    }
+}
+
+/// Returns the credentials of a root key. `source` says where it was found.
+pub(crate) fn root_credentials(pair: KeyPair, source: String) -> Credentials {
+    Credentials {
+        key: signing_key(pair),
+        token: None,
+        source,
+    }
+}
+
+fn signing_key(pair: KeyPair) -> Key {
+    Key {
+        access_key: pair.access_key,
+        secret_key: pair.secret_key,
     }
 }

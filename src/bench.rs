@@ -38,6 +38,7 @@ use self::objects::{Chooser, Objects};
 use self::report::{Report, Run};
 use self::server_process::UsageMeter;
 use crate::admin::key_from_data;
+use crate::admin::local::{AWS_KEY_VARIABLES, pair, text_variables};
 use crate::block_on;
 use crate::start::{ACCESS_KEY, SECRET_KEY, process};
 
@@ -47,10 +48,7 @@ pub(crate) fn run(args: BenchArgs) -> anyhow::Result<()> {
         bail!(reason);
     }
     process::raise_file_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("can't start the runtime")?;
+    let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
     block_on(&runtime, bench(args))
 }
 
@@ -274,24 +272,10 @@ fn credentials(args: &BenchArgs) -> anyhow::Result<Key> {
             secret_key: first_line(file)?,
         });
     }
-    let variable = |name| {
-        std::env::var(name)
-            .ok()
-            .filter(|value: &String| !value.is_empty())
-    };
-    for (access, secret) in [
-        (ACCESS_KEY, SECRET_KEY),
-        ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
-    ] {
-        match (variable(access), variable(secret)) {
-            (Some(access_key), Some(secret_key)) => {
-                return Ok(Key {
-                    access_key,
-                    secret_key,
-                });
-            }
-            (None, None) => {}
-            _ => bail!("set both {access} and {secret}, or neither"),
+    let variables = text_variables();
+    for names in [[ACCESS_KEY, SECRET_KEY], AWS_KEY_VARIABLES] {
+        if let Some(key) = pair(&variables, names)? {
+            return Ok(key);
         }
     }
     key_from_data(&args.data)

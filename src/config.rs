@@ -8,6 +8,7 @@ mod audit;
 mod edge;
 pub(crate) mod environment_file;
 mod kms;
+pub(crate) mod layout_text;
 pub(crate) mod listener;
 mod metadata;
 mod outbound;
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use holdfast_admin::{MetricsReaders, check_token_file};
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_admin_cli::text::invalid::{Invalid, position};
 use holdfast_net::server::{Limits, Network};
 use holdfast_runtime::read_text;
@@ -253,6 +255,11 @@ impl Config {
         Ok(config)
     }
 
+    /// Reads and checks a file, if one is named, and ignores its warnings.
+    pub(crate) fn read_or_default(file: Option<&Path>) -> anyhow::Result<Self> {
+        Ok(file.map(Self::read).transpose()?.unwrap_or_default().0)
+    }
+
     /// Reads and checks a file.
     pub(crate) fn read(file: &Path) -> anyhow::Result<(Self, Vec<Invalid>)> {
         Self::parse(&Self::text_of(file)?)
@@ -281,82 +288,66 @@ impl Config {
     }
 
     fn check(&self, text: &str) -> Result<(), Invalid> {
+        let invalid = |section, field, reason| invalid_setting(text, [section, field], reason);
         if let Some(drives) = self.cluster.drives
             && let Err(reason) =
                 check_drives(drives, self.cluster.layout.unwrap_or(layout_for(drives)))
         {
-            return Err(invalid_setting(text, ["cluster", "drives"], reason));
+            return Err(invalid("cluster", "drives", reason));
         }
         crate::start::buckets::names(&[], &self.cluster.buckets)
-            .map_err(|error| invalid_setting(text, ["cluster", "buckets"], error.to_string()))?;
+            .map_err(|error| invalid("cluster", "buckets", error.to_string()))?;
         for domain in &self.gateway.domains {
-            check_domain(domain)
-                .map_err(|reason| invalid_setting(text, ["gateway", "domains"], reason))?;
+            check_domain(domain).map_err(|reason| invalid("gateway", "domains", reason))?;
         }
         let websites = &self.gateway.website_domains;
         let each = websites.iter().try_for_each(|domain| check_domain(domain));
         each.and_then(|()| check_distinct(&self.gateway.domains, websites))
-            .map_err(|reason| invalid_setting(text, ["gateway", "website_domains"], reason))?;
+            .map_err(|reason| invalid("gateway", "website_domains", reason))?;
         public_url(&self.gateway.public_url)
-            .map_err(|reason| invalid_setting(text, ["gateway", "public_url"], reason))?;
+            .map_err(|reason| invalid("gateway", "public_url", reason))?;
         public_url(&self.gateway.probe_url)
-            .map_err(|reason| invalid_setting(text, ["gateway", "probe_url"], reason))?;
+            .map_err(|reason| invalid("gateway", "probe_url", reason))?;
         self.tls
             .files()
-            .map_err(|(field, reason)| invalid_setting(text, ["tls", field], reason))?;
+            .map_err(|(field, reason)| invalid("tls", field, reason))?;
         self.alerts
             .check()
-            .map_err(|(field, reason)| invalid_setting(text, ["alerts", field], reason))?;
+            .map_err(|(field, reason)| invalid("alerts", field, reason))?;
         self.audit
             .destination()
-            .map_err(|(field, reason)| invalid_setting(text, ["audit", field], reason))?;
+            .map_err(|(field, reason)| invalid("audit", field, reason))?;
         self.kms
             .check()
-            .map_err(|(field, reason)| invalid_setting(text, ["kms", field], reason))?;
+            .map_err(|(field, reason)| invalid("kms", field, reason))?;
         self.outbound
             .parse()
-            .map_err(|(field, reason)| invalid_setting(text, ["outbound", field], reason))?;
+            .map_err(|(field, reason)| invalid("outbound", field, reason))?;
         proxies(self.gateway.client_address, &self.gateway.trusted_proxies)
-            .map_err(|(field, reason)| invalid_setting(text, ["gateway", field], reason))?;
+            .map_err(|(field, reason)| invalid("gateway", field, reason))?;
         if let Some(budget) = self.gateway.memory_budget_bytes
             && budget < MIN_MEMORY_BUDGET_BYTES
         {
             let reason = format!("{budget} bytes is below the minimum of 16MiB");
-            return Err(invalid_setting(
-                text,
-                ["gateway", "memory_budget_bytes"],
-                reason,
-            ));
+            return Err(invalid("gateway", "memory_budget_bytes", reason));
         }
         let idle = self.gateway.idle_timeout_seconds;
         if !IDLE_TIMEOUT_SECONDS.contains(&idle) {
             let (min, max) = (IDLE_TIMEOUT_SECONDS.start(), IDLE_TIMEOUT_SECONDS.end());
             let reason = format!("{idle} is not between {min} and {max} seconds");
-            return Err(invalid_setting(
-                text,
-                ["gateway", "idle_timeout_seconds"],
-                reason,
-            ));
+            return Err(invalid("gateway", "idle_timeout_seconds", reason));
         }
         let (min, max) = StoreConfig::SCRUB_PERIOD_SECONDS;
         let period = self.storage_node.scrub_period_seconds;
         if !(min..=max).contains(&period) {
             let reason = format!("{period} is not between {min} and {max} seconds");
-            return Err(invalid_setting(
-                text,
-                ["storage_node", "scrub_period_seconds"],
-                reason,
-            ));
+            return Err(invalid("storage_node", "scrub_period_seconds", reason));
         }
         let (min, max) = StoreConfig::PACKED_BYTES;
         let packed = self.storage_node.packed_bytes.unwrap_or(min);
         if !(min..=max).contains(&packed) {
             let reason = format!("{packed} is not between {min} and {max} bytes");
-            return Err(invalid_setting(
-                text,
-                ["storage_node", "packed_bytes"],
-                reason,
-            ));
+            return Err(invalid("storage_node", "packed_bytes", reason));
         }
         for (section, field, name) in [
             ("storage_node", "node", Some(&self.storage_node.node)),
@@ -364,16 +355,16 @@ impl Config {
             ("cluster", "zone", self.cluster.zone.as_ref()),
         ] {
             let checked = name.map_or(Ok(()), |name| check_name(name));
-            checked.map_err(|reason| invalid_setting(text, [section, field], reason))?;
+            checked.map_err(|reason| invalid(section, field, reason))?;
         }
         let admin = self.admin.listen.unwrap_or(ADMIN_LISTEN);
         if self.gateway.listen == admin && admin.port() != 0 {
             let reason = format!("{admin} is also gateway.listen: choose another port");
-            return Err(invalid_setting(text, ["admin", "listen"], reason));
+            return Err(invalid("admin", "listen", reason));
         }
         self.worker
             .check()
-            .map_err(|error| invalid_setting(text, ["worker", error.field], error.reason))
+            .map_err(|error| invalid("worker", error.field, error.reason))
     }
 }
 
@@ -400,6 +391,10 @@ fn without_rust_types(message: &str) -> String {
         plain = plain.replace(term, replacement);
     }
     plain
+}
+
+pub(crate) fn default_region() -> Region {
+    Region::parse(DEFAULT_REGION).expect("the default region is valid")
 }
 
 /// 4+2: 50% storage overhead, and any two of six fragments may be lost.
@@ -511,8 +506,7 @@ pub(crate) fn expand_home(path: PathBuf) -> PathBuf {
 }
 
 fn layout<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Layout>, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    text.parse().map(Some).map_err(serde::de::Error::custom)
+    layout_text::deserialize(deserializer).map(Some)
 }
 
 /// Returns the error for an invalid value, with its position in the file. A default value has no

@@ -32,7 +32,7 @@ pub(crate) use self::running::MinioServer;
 use self::takeover::Takeover;
 use self::variables::{CERTS_DIR, DATA_DIR, VOLUMES, Variables};
 use crate::cli::ServeArgs;
-use crate::config::{ADMIN_LISTEN, Config, TLS_CERT, TLS_KEY, TlsConfig};
+use crate::config::{ADMIN_LISTEN, Config};
 use crate::start::{ACCESS_KEY, Settings, buckets, has_store, root_key};
 
 #[derive(Debug, Args)]
@@ -78,7 +78,9 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     };
     let (listen, admin) = args.addresses(&used)?;
     let certs = certificates(args.certs_dir.as_deref(), &given);
-    let own_tls = own_tls(args.serve.config.as_deref())?;
+    let config = Config::read_or_default(args.serve.config.as_deref())?;
+    // The certificate files named by Holdfast's own variables or configuration file.
+    let own_tls = config.tls.resolve()?;
     let uses_certs = !folders.is_legacy || args.certs_dir.is_some();
     let tls = own_tls.or(certs.clone().filter(|_| uses_certs));
     if args.print_plan {
@@ -204,23 +206,6 @@ impl ServerArgs {
         });
         Ok((listen, admin))
     }
-}
-
-/// Returns the certificate files named by Holdfast's own variables or configuration file.
-fn own_tls(config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
-    let from_file = config
-        .map(Config::read)
-        .transpose()?
-        .unwrap_or_default()
-        .0
-        .tls;
-    let tls = TlsConfig::with_environment(
-        std::env::var_os(TLS_CERT),
-        std::env::var_os(TLS_KEY),
-        from_file,
-    );
-    tls.files()
-        .map_err(|(field, reason)| anyhow!("tls.{field}: {reason}"))
 }
 
 /// Returns the files in MinIO's certificate folder. If an explicitly named folder can't be read,

@@ -46,10 +46,7 @@ pub(crate) struct VerifyArgs {
 
 /// Verifies the store of a data folder; fails if something is broken.
 pub(crate) fn run(args: &VerifyArgs) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("can't start the runtime")?;
+    let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
     let report = block_on(&runtime, verify(args))?;
     tell(&report, args.json)
 }
@@ -64,10 +61,7 @@ pub(crate) fn grace_ms(workers: &WorkerConfig) -> u64 {
 }
 
 async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
-    let config = match &args.config {
-        Some(file) => Config::read(file)?.0,
-        None => Config::default(),
-    };
+    let config = Config::read_or_default(args.config.as_deref())?;
     let url =
         MetadataConfig::with_environment(std::env::var_os(METADATA_URL), config.metadata)?.url;
     let opened = inspect::open(&args.data, url).await?;

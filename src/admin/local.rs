@@ -5,6 +5,7 @@
 //! source at the end never changes the key or endpoint of a command that already works.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use holdfast_admin_cli::client::endpoint::Endpoint;
 use holdfast_runtime::read_text;
 use holdfast_s3_client::Key;
 
+use crate::admin::root_credentials;
 use crate::cli::ConnectionArgs;
 use crate::config::environment_file::assignments;
 use crate::config::{
@@ -48,10 +50,7 @@ struct Service {
 
 impl<'a> Local<'a> {
     pub(super) fn find(args: &'a ConnectionArgs) -> anyhow::Result<Self> {
-        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        };
-        let variables = std::env::vars_os().filter_map(text).collect();
+        let variables = text_variables();
         Self::from_sources(
             args,
             variables,
@@ -194,15 +193,8 @@ impl<'a> Local<'a> {
         }
         let minio_variables = minio_server::variables::Variables::new(self.variables.clone());
         if let Some(pair) = minio_variables.with_env_file()?.root_key()? {
-            let key = Key {
-                access_key: pair.access_key,
-                secret_key: pair.secret_key,
-            };
-            return Ok(Credentials {
-                key,
-                token: None,
-                source: minio_server::variables::ROOT_KEY.join(" and "),
-            });
+            let source = minio_server::variables::ROOT_KEY.join(" and ");
+            return Ok(root_credentials(pair, source));
         }
         bail!(
             "no key to sign with: {}. Set {ACCESS_KEY} and {SECRET_KEY}, or name the server's data \
@@ -242,7 +234,20 @@ impl Service {
     }
 }
 
-fn pair(variables: &Variables, [access, secret]: [&str; 2]) -> anyhow::Result<Option<Key>> {
+/// Returns the environment variables whose values are text and not empty.
+pub(crate) fn text_variables() -> Variables {
+    let text = |(name, value): (OsString, OsString)| {
+        Some((name.into_string().ok()?, value.into_string().ok()?))
+    };
+    let all = std::env::vars_os().filter_map(text);
+    all.filter(|(_, value)| !value.is_empty()).collect()
+}
+
+/// Returns the key in two variables, or `None` if neither is set.
+pub(crate) fn pair(
+    variables: &Variables,
+    [access, secret]: [&str; 2],
+) -> anyhow::Result<Option<Key>> {
     match (variables.get(access), variables.get(secret)) {
         (Some(access_key), Some(secret_key)) => Ok(Some(Key {
             access_key: access_key.clone(),
@@ -260,14 +265,7 @@ fn root_key(data: &Path, problems: &mut Vec<String>) -> anyhow::Result<Option<Cr
         problems.push(unreadable(&file, &error));
         return Ok(None);
     }
-    Ok(read_root_key(&file)?.map(|pair| Credentials {
-        key: Key {
-            access_key: pair.access_key,
-            secret_key: pair.secret_key,
-        },
-        token: None,
-        source: file.display().to_string(),
-    }))
+    Ok(read_root_key(&file)?.map(|pair| root_credentials(pair, file.display().to_string())))
 }
 
 fn unreadable(file: &Path, error: &std::io::Error) -> String {
@@ -280,7 +278,7 @@ fn unreadable(file: &Path, error: &std::io::Error) -> String {
 }
 
 const PACKAGED_CONFIG: &str = "/etc/holdfast/holdfast.toml";
-const AWS_KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+pub(crate) const AWS_KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::OpenError;
 use holdfast_net::server::Limits;
 use holdfast_types::Region;
@@ -17,7 +16,7 @@ use super::listen;
 use super::server::Listeners;
 use super::storage_node::OpenNode;
 use super::waiting::DatabaseWait;
-use crate::config::Role;
+use crate::config::{Role, default_region};
 use crate::start::{Settings, process, stop};
 
 pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
@@ -56,10 +55,8 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
 fn resolve_region_and_zone(settings: &mut Settings) -> anyhow::Result<Region> {
     let (node, requested) = (&settings.storage_node, &mut settings.requested);
     let configured = node.region_with(requested.region.as_ref())?;
-    let region = match configured.or_else(|| requested.region_variable.clone()) {
-        Some(region) => region,
-        None => Region::parse(DEFAULT_REGION).context("the default region")?,
-    };
+    let named = configured.or_else(|| requested.region_variable.clone());
+    let region = named.unwrap_or_else(default_region);
     requested.region = Some(region.clone());
     settings.zone.get_or_insert_with(|| node.zone.clone());
     Ok(region)

@@ -2,8 +2,6 @@
 
 use std::sync::{Arc, Weak};
 
-use anyhow::Context;
-use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_net::server::Limits;
 use holdfast_remote::{Node, NodeApi, NodeConfig};
 use holdfast_types::Region;
@@ -13,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::joined::OwnDrives;
 use super::{SavedCertificate, announce, listen};
 use crate::cli::RoleArgs;
-use crate::config::{Config, PeersConfig, Role, StorageNodeConfig, reachable};
+use crate::config::{Config, PeersConfig, Role, StorageNodeConfig, default_region, reachable};
 use crate::start::{process, stop};
 
 /// The variable that makes the node treat an empty drive folder as a replaced drive. The Helm chart
@@ -30,10 +28,8 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     role.warn_of_flag("--data", "HOLDFAST_DATA", args.data.is_some());
     let mut own = config.storage_node;
     own.listen = args.listen.unwrap_or(own.listen);
-    let region = match own.region.clone().or(config.cluster.region) {
-        Some(region) => region,
-        None => Region::parse(DEFAULT_REGION).context("the default region")?,
-    };
+    let named = own.region.clone().or(config.cluster.region);
+    let region = named.unwrap_or_else(default_region);
     let stop = stop::on_signals()?;
     let node = OpenNode::open(&own, region, &config.peers).await?;
     node.serve(process::node_limits(1), stop).await;

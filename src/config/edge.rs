@@ -36,6 +36,13 @@ impl TlsConfig {
         }
     }
 
+    /// Returns the files that this process's environment or these settings name.
+    pub(crate) fn resolve(self) -> anyhow::Result<Option<TlsFiles>> {
+        let env = std::env::var_os;
+        let files = Self::with_environment(env(TLS_CERT), env(TLS_KEY), self).files();
+        files.map_err(|(field, reason)| anyhow::anyhow!("tls.{field}: {reason}"))
+    }
+
     /// Returns both files, or `None` if neither is set. Setting only one is an error.
     pub(crate) fn files(&self) -> Result<Option<TlsFiles>, (&'static str, String)> {
         match (&self.cert, &self.key) {

@@ -28,10 +28,10 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_minio::{StaticKey, Volume};
 use holdfast_net::server::{Proxies, Transport};
 use holdfast_s3::name::BucketName;
-use holdfast_s3_client::Key;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use crate::admin::root_credentials;
 use crate::start::process;
 
 /// Settings that may be skipped. Without them, a bucket still keeps its objects and grants no
@@ -345,14 +345,8 @@ impl Connection for LoopbackListener {
     }
 
     fn credentials(&self) -> anyhow::Result<Credentials> {
-        Ok(Credentials {
-            key: Key {
-                access_key: self.root.access_key.clone(),
-                secret_key: self.root.secret_key.clone(),
-            },
-            token: None,
-            source: "the root key".to_owned(),
-        })
+        let source = "the root key".to_owned();
+        Ok(root_credentials(self.root.clone(), source))
     }
 
     fn region(&self) -> Option<String> {

@@ -3,9 +3,11 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use anyhow::{Context, bail};
-use holdfast_metadata::PostgresUrl;
+use anyhow::{Context, anyhow, bail};
+use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl};
+use holdfast_types::{Region, SystemClock};
 
 use super::data_folder::DataFolder;
 
@@ -42,6 +44,13 @@ impl Database {
             ),
             (None | Some(false), None) => Ok(Self::Embedded(data.database())),
         }
+    }
+
+    /// Opens the database with default settings, for a command that works on a stopped store.
+    pub(super) async fn open(&self, region: Region) -> anyhow::Result<Metadata> {
+        let config = MetadataConfig::new(self.url());
+        let opened = Metadata::open(&config, region, Arc::new(SystemClock)).await;
+        opened.map_err(|error| anyhow!("{self}: {error}"))
     }
 
     /// Returns the database's URL, including the password.

@@ -16,10 +16,11 @@
 //! good.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use holdfast_admin_api::{DEFAULT_POLICY, DEFAULT_REGION};
+use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
 pub(crate) use holdfast_storage_node::folders::FoundDrive;
@@ -35,7 +36,9 @@ use serde::{Deserialize, Serialize};
 use super::data_folder::{DataFolder, has_store, original};
 use super::drives::adoption::{self, Adoption};
 use super::settings::RequestedSettings;
-use crate::config::{DEFAULT_DRIVES, MAX_DRIVES, check_drives, layout_for};
+use crate::config::{
+    DEFAULT_DRIVES, MAX_DRIVES, check_drives, default_region, layout_for, layout_text,
+};
 use crate::start::drives::{folders, links};
 
 /// The settings that the first start fixes permanently.
@@ -80,22 +83,19 @@ fn plan(requested: &RequestedSettings) -> anyhow::Result<FixedSettings> {
     check_drives(drives, layout).map_err(anyhow::Error::msg)?;
     Ok(FixedSettings {
         cluster: ClusterId::generate(),
-        region: planned_region(requested)?,
+        region: planned_region(requested),
         layout,
         drives,
     })
 }
 
 /// The region that a first start would fix.
-pub(super) fn planned_region(requested: &RequestedSettings) -> anyhow::Result<Region> {
-    match requested
+pub(super) fn planned_region(requested: &RequestedSettings) -> Region {
+    let named = requested
         .region
         .as_ref()
-        .or(requested.region_variable.as_ref())
-    {
-        Some(region) => Ok(region.clone()),
-        None => Region::parse(DEFAULT_REGION).context("the default region"),
-    }
+        .or(requested.region_variable.as_ref());
+    named.cloned().unwrap_or_else(default_region)
 }
 
 /// Returns the settings that the first start of a cluster would fix. A cluster's drives are added
@@ -318,40 +318,29 @@ fn refuse_changes(
     requested: &RequestedSettings,
     root: &Path,
 ) -> anyhow::Result<()> {
-    let refuse = |setting: &str, fixed: String, requested: String| {
+    let refuse = |setting: &str, fixed: &dyn Display, requested: &dyn Display| {
         anyhow::anyhow!(
             "{} was set up with {setting} {fixed}, which is fixed at first start, so it can't \
              be {requested}: leave the setting out, or use another --data folder for a new store",
             root.display()
         )
     };
-    match requested {
-        RequestedSettings {
-            layout: Some(layout),
-            ..
-        } if *layout != fixed.layout => Err(refuse(
-            "layout",
-            fixed.layout.to_string(),
-            layout.to_string(),
-        )),
-        RequestedSettings {
-            drives: Some(drives),
-            ..
-        } if *drives != fixed.drives => Err(refuse(
-            "drives",
-            fixed.drives.to_string(),
-            drives.to_string(),
-        )),
-        RequestedSettings {
-            region: Some(region),
-            ..
-        } if *region != fixed.region => Err(refuse(
-            "region",
-            fixed.region.to_string(),
-            region.to_string(),
-        )),
-        _ => Ok(()),
+    if let Some(layout) = &requested.layout
+        && *layout != fixed.layout
+    {
+        return Err(refuse("layout", &fixed.layout, layout));
     }
+    if let Some(drives) = &requested.drives
+        && *drives != fixed.drives
+    {
+        return Err(refuse("drives", &fixed.drives, drives));
+    }
+    if let Some(region) = &requested.region
+        && *region != fixed.region
+    {
+        return Err(refuse("region", &fixed.region, region));
+    }
+    Ok(())
 }
 
 /// Returns this cluster's drives. If the first start is unfinished, formats and records them.
@@ -582,27 +571,6 @@ pub(crate) fn present_drives(
 pub(crate) fn cluster_of(data: &DataFolder) -> anyhow::Result<Option<ClusterId>> {
     let mut found = identities(data.root())?.into_values();
     Ok(found.next().map(|identity| identity.cluster))
-}
-
-mod layout_text {
-    //! Serializes a layout in its text form.
-
-    use holdfast_types::Layout;
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(
-        layout: &Layout,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(layout)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Layout, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        text.parse().map_err(serde::de::Error::custom)
-    }
 }
 
 #[cfg(test)]

@@ -6,17 +6,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail};
-use holdfast_admin_api::DEFAULT_REGION;
-use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
+use anyhow::{Context, bail};
+use holdfast_metadata::{Metadata, PostgresUrl, SoleServer};
 use holdfast_storage_node::disk::{Disk, ReadOnlyDisk, RealDisk};
-use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
+use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::{Clock, ClusterId, Region, SystemClock};
 
 use super::data_folder::marker::Marker;
 use super::data_folder::{DataFolder, database_file};
 use super::database::Database;
+use super::drives::open::drive_config;
 use super::first_start::{self, FoundDrive};
+use crate::config::default_region;
 
 /// A stopped store that this process has opened exclusively.
 pub(crate) struct StoppedStore {
@@ -57,18 +58,11 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
     {
         bail!("{} is not there", file.display());
     }
-    let config = MetadataConfig::new(database.url());
-    let open = async |region: Region| {
-        Metadata::open(&config, region, Arc::clone(&clock))
-            .await
-            .map_err(|error| anyhow!("{database}: {error}"))
-    };
-    let default_region = Region::parse(DEFAULT_REGION).context("the default region")?;
-    let mut metadata = open(default_region.clone()).await?;
+    let mut metadata = database.open(default_region()).await?;
     let (fixed, drives) = first_start::load_existing_store(&metadata, &data).await?;
-    if fixed.region != default_region {
+    if fixed.region != default_region() {
         metadata.close().await;
-        metadata = open(fixed.region.clone()).await?;
+        metadata = database.open(fixed.region.clone()).await?;
     }
     // Lock out any server, which would change the store during the inspection.
     let database_lock = metadata.serve_exclusively().await?;
@@ -89,8 +83,7 @@ pub(crate) async fn open_drives(data: &DataFolder) -> anyhow::Result<LocalStore>
     let Some((cluster, drives)) = first_start::present_drives(data)? else {
         bail!("there is no drive in {}", data.drives().display());
     };
-    let region = Region::parse(DEFAULT_REGION).context("the default region")?;
-    open_store(cluster, &region, &drives).await
+    open_store(cluster, &default_region(), &drives).await
 }
 
 async fn open_store(
@@ -98,21 +91,12 @@ async fn open_store(
     region: &Region,
     drives: &[FoundDrive],
 ) -> anyhow::Result<LocalStore> {
-    let disks = drives
-        .iter()
-        .map(|drive| {
-            let config = DriveConfig {
-                id: drive.id,
-                path: drive.path.clone(),
-                region: region.clone(),
-                zone: StoreConfig::LOCAL.to_owned(),
-                node: StoreConfig::LOCAL.to_owned(),
-            };
-            let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new(RealDisk::new(&drive.path)));
-            (config, disk)
-        })
-        .collect();
-    LocalStore::open_on(cluster, disks, StoreConfig::default())
+    let config = StoreConfig::default();
+    let disks = drives.iter().map(|drive| {
+        let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new(RealDisk::new(&drive.path)));
+        (drive_config(drive, region, &config), disk)
+    });
+    LocalStore::open_on(cluster, disks.collect(), config)
         .await
         .context("can't open the drives")
 }

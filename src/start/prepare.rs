@@ -70,7 +70,7 @@ pub(crate) async fn prepare(
         }
         Database::Postgres(_) => Recovered::Kept,
     };
-    let region = first_start::planned_region(&settings.requested)?;
+    let region = first_start::planned_region(&settings.requested);
     let mut config = MetadataConfig::new(database.url());
     config.garbage_grace_seconds = settings.worker.garbage_grace_seconds;
     config.samples = settings.worker.sample_rule();

@@ -14,25 +14,26 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use holdfast_admin::storage::journal_size;
-use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::cluster::StorageNode;
 use holdfast_metadata::recovery::journal::{
     self as drives_journal, JournalState, Permission, newest_epoch, notice_quorum,
 };
 use holdfast_metadata::recovery::transfer::{self, Copied, Left, Rows, Transfer};
-use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
+use holdfast_metadata::{Metadata, PostgresUrl, SoleServer};
 use holdfast_remote::NodeAddress;
 use holdfast_runtime::durable;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
-use holdfast_storage_node::{DriveConfig, FileStoreFolder, LocalStore, StoreConfig};
+use holdfast_storage_node::{FileStoreFolder, LocalStore, StoreConfig};
 use holdfast_types::{Clock as _, Drive, Region, SystemClock};
 
 use super::data_folder::{DataFolder, original};
 use super::database::Database;
+use super::drives::open::drive_config;
 use super::first_start::{self, DriveChanges, FixedSettings, SETTING};
 use super::journal;
+use crate::config::default_region;
 
 /// A step of a move. Each is reported once it is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -273,12 +274,8 @@ fn set_database_aside(database: &Path) -> std::io::Result<Option<PathBuf>> {
 }
 
 async fn open(database: &Database) -> anyhow::Result<Metadata> {
-    let config = MetadataConfig::new(database.url());
     // The region matters only for queries about placements.
-    let region = Region::parse(DEFAULT_REGION).context("the default region")?;
-    Metadata::open(&config, region, Arc::new(SystemClock))
-        .await
-        .map_err(|error| anyhow!("{database}: {error}"))
+    database.open(default_region()).await
 }
 
 /// A stopped store and its drives, opened exclusively.
@@ -303,15 +300,11 @@ impl StoppedStore {
             );
         };
         let (found, changes) = first_start::drives(metadata, data, &fixed).await?;
-        let described = found.iter().map(|drive| DriveConfig {
-            id: drive.id,
-            path: drive.path.clone(),
-            region: fixed.region.clone(),
-            zone: StoreConfig::LOCAL.to_owned(),
-            node: StoreConfig::LOCAL.to_owned(),
-        });
-        let drives =
-            LocalStore::open(fixed.cluster, described.collect(), StoreConfig::default()).await;
+        let config = StoreConfig::default();
+        let described = found
+            .iter()
+            .map(|drive| drive_config(drive, &fixed.region, &config));
+        let drives = LocalStore::open(fixed.cluster, described.collect(), config).await;
         let drives = Arc::new(drives.context("can't open the drives")?);
         let size = journal_size::required(metadata).await?;
         let file_stores = drives.file_stores(FileStoreFolder::Metadata);

@@ -27,8 +27,7 @@ use super::s3_settings::S3Settings;
 use crate::cli::ServeArgs;
 use crate::config::{
     ADMIN_LISTEN, AlertsConfig, AuditConfig, Config, KmsConfig, METADATA_URL, METRICS_TOKEN_FILE,
-    MetadataConfig, PeersConfig, Role, StorageNodeConfig, TLS_CERT, TLS_KEY, TlsConfig, loopback,
-    proxies,
+    MetadataConfig, PeersConfig, Role, StorageNodeConfig, loopback, proxies,
 };
 
 /// The settings of a server process.
@@ -144,9 +143,7 @@ impl Settings {
         })?;
         let s3 = S3Settings::new(args.s3, &config.gateway)?;
         let env = std::env::var_os;
-        let tls = TlsConfig::with_environment(env(TLS_CERT), env(TLS_KEY), config.tls)
-            .files()
-            .map_err(|(field, reason)| anyhow!("tls.{field}: {reason}"))?;
+        let tls = config.tls.resolve()?;
         let data = args.data.unwrap_or(config.cluster.data);
         let region_variable = region_variable(env(REGION), &data)?;
         if let (None, Some(file), Some(variable)) =

@@ -67,10 +67,7 @@ impl Nodes {
         if nodes.is_empty() {
             return Ok(None);
         }
-        let config = match &args.config {
-            Some(file) => Config::read(file)?.0,
-            None => Config::default(),
-        };
+        let config = Config::read_or_default(args.config.as_deref())?;
         let store = RemoteStore::new(
             config.with_saved_renewal(config.peers.configured_client_identity()?)?,
         );

@@ -7,14 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_erasure::forecast::room::{NodeFreeSpace, room};
 use holdfast_erasure::forecast::what_if::{Unit, WhatIf, Writes};
 use holdfast_types::{
-    Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Pool, Region, SizeRule,
+    Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Pool, SizeRule,
 };
 
 use super::machine::Machine;
+use crate::config::default_region;
 
 /// Layouts to propose, cheapest first, and more durable first among equally cheap ones. Each
 /// survives the loss of two drives, or three if it is wider than six. The last one works on any
@@ -70,7 +70,7 @@ pub(super) struct Topology<'a> {
 
 impl<'a> Topology<'a> {
     pub(super) fn new(machines: &'a [Machine], protect: FailureDomain) -> Self {
-        let region = Region::parse(DEFAULT_REGION).expect("the default region is valid");
+        let region = default_region();
         let drive = |machine: &Machine, path: &String| Drive {
             id: DriveId::generate(),
             region: region.clone(),

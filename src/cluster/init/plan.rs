@@ -18,6 +18,7 @@ use super::regions::{self, RegionLayout};
 use super::servers::{self, ServerChanges};
 use super::{InitArgs, secrets};
 use crate::admin::certs::folder::{PRIVATE, read, write_if_changed};
+use crate::config::layout_text;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,7 +30,7 @@ pub(super) struct Plan {
     pub(super) region: Region,
     /// The preferred region for the database's leader, from `--leader`.
     pub(super) leader: Option<Region>,
-    #[serde(with = "layout_as_text")]
+    #[serde(with = "layout_text")]
     pub(super) layout: Layout,
     #[serde(default = "default_protection")]
     pub(super) protect: FailureDomain,
@@ -316,20 +317,6 @@ fn check_machine(machine: &Machine) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-pub(super) mod layout_as_text {
-    use holdfast_types::Layout;
-    use serde::de::Error as _;
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(layout: &Layout, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(layout)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Layout, D::Error> {
-        String::deserialize(from)?.parse().map_err(D::Error::custom)
-    }
 }
 
 pub(super) const FILE: &str = "plan.toml";

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::layout::Topology;
 use super::machine::{DEFAULT_ZONE, Machine, region_name};
-use super::plan::{Plan, layout_as_text};
+use super::plan::Plan;
+use crate::config::layout_text;
 
 /// The value of `--layout`: `[REGION=]LAYOUT`.
 #[derive(Debug, Clone)]
@@ -36,7 +37,7 @@ impl FromStr for LayoutArg {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct RegionLayout(#[serde(with = "layout_as_text")] Layout);
+pub(super) struct RegionLayout(#[serde(with = "layout_text")] Layout);
 
 impl Plan {
     pub(super) fn layout_in(&self, region: &Region) -> Layout {

@@ -10,6 +10,7 @@ use anyhow::{Context, bail};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::folders::FoundDrive;
 use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
+use holdfast_types::Region;
 
 use crate::start::first_start::FixedSettings;
 use crate::start::journal;
@@ -27,13 +28,9 @@ pub(crate) async fn open(
             fixed.region
         );
     }
-    let drives = drives.iter().map(|drive| DriveConfig {
-        id: drive.id,
-        path: drive.path.clone(),
-        region: fixed.region.clone(),
-        zone: config.zone.clone(),
-        node: config.node.clone(),
-    });
+    let drives = drives
+        .iter()
+        .map(|drive| drive_config(drive, &fixed.region, config));
     let store = LocalStore::open(fixed.cluster, drives.collect(), config.clone()).await;
     let store = Arc::new(store.context("can't open the drives")?);
     read_classes(metadata, &store).await?;
@@ -44,6 +41,21 @@ pub(crate) async fn open(
         journal::end(metadata, &store, fixed.cluster).await?;
     }
     Ok(store)
+}
+
+/// Describes a drive of this process, in the zone and on the node that `store` names.
+pub(crate) fn drive_config(
+    drive: &FoundDrive,
+    region: &Region,
+    store: &StoreConfig,
+) -> DriveConfig {
+    DriveConfig {
+        id: drive.id,
+        path: drive.path.clone(),
+        region: region.clone(),
+        zone: store.zone.clone(),
+        node: store.node.clone(),
+    }
 }
 
 /// Gives each drive the class (an operator's name for a kind of drive, such as `nvme`) that the
