@@ -25,7 +25,7 @@ use crate::error::{ConsoleError, Reply, json};
 use crate::forward::attachment;
 use crate::listing::{Folder, ListedObject};
 use crate::request::ApiRequest;
-use crate::user::{User, retried, s3_head};
+use crate::user::{User, s3_head, with_retries};
 
 /// Limits concurrent downloads, because each archive keeps its entry names in memory until it ends.
 pub(crate) const MAX_CONCURRENT_ARCHIVES: usize = 8;
@@ -103,7 +103,7 @@ impl Console {
                 let limit = MAX_OBJECTS.saturating_sub(objects.len());
                 self.all_objects(user, &entry, limit).await?
             } else {
-                let mut page = retried(ATTEMPTS, || self.list(user, &entry, "", 1)).await?;
+                let mut page = with_retries(ATTEMPTS, || self.list(user, &entry, "", 1)).await?;
                 page.objects.retain(|it| it.key == entry.prefix);
                 page.objects
             };
@@ -126,7 +126,7 @@ impl Console {
         let mut objects: Vec<ListedObject> = Vec::new();
         while objects.len() < limit {
             let after = objects.last().map_or("", |it| &it.key);
-            let page = retried(ATTEMPTS, || self.list(user, folder, after, PAGE_SIZE)).await?;
+            let page = with_retries(ATTEMPTS, || self.list(user, folder, after, PAGE_SIZE)).await?;
             objects.extend(page.objects);
             if page.is_last {
                 return Ok(objects);
@@ -156,7 +156,7 @@ impl Console {
                 continue;
             }
             let head = s3_head(Method::GET, &folder.bucket, &object.key, &[]).map_err(failed)?;
-            let mut body = match retried(ATTEMPTS, || self.call_s3(user, head.clone())).await {
+            let mut body = match with_retries(ATTEMPTS, || self.call_s3(user, head.clone())).await {
                 Ok(response) => response.into_body().into_data_stream(),
                 Err(error) if error.status.is_client_error() => {
                     omitted += &format!("{}: {}\n", object.key, error.message);

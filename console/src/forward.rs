@@ -64,7 +64,7 @@ impl Console {
                 .iter()
                 .all(|it| ["partNumber", "uploadId"].contains(&it.0));
         let body = match is_upload {
-            true => streamed(body),
+            true => to_internal_body(body),
             false => with_digest(body, &mut head.headers).await?,
         };
         let (mut response, body) = self.send_to_s3(user, head, body).await?.into_parts();
@@ -115,7 +115,7 @@ fn filter_headers(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
 }
 
 /// Converts axum's wrapper of the listener's body back to a body with the original error type.
-fn streamed(body: Body) -> InternalBody {
+fn to_internal_body(body: Body) -> InternalBody {
     let unwrapped = |error: axum::Error| match error.into_inner().downcast::<BodyError>() {
         Ok(error) => *error,
         Err(_) => BodyError::TooSlow { received_bytes: 0 },

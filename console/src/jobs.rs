@@ -26,7 +26,7 @@ use crate::Console;
 use crate::error::{ConsoleError, Reply, json, to_json};
 use crate::listing::{Folder, ListedObject};
 use crate::request::{ApiRequest, Client, read_json};
-use crate::user::{User, retried, s3_head};
+use crate::user::{User, s3_head, with_retries};
 
 /// Maximum number of jobs per access key, including finished ones.
 const MAX_JOBS: usize = 50;
@@ -41,7 +41,7 @@ const LISTING_LIFETIME: Duration = Duration::from_secs(1);
 /// Attempts per delete. The pauses between them add up to 1.5 s, which outlasts the tightest rate
 /// limit.
 const ATTEMPTS: u32 = 4;
-const PAUSE_WHEN_UNAVAILABLE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval between saves. It also bounds how long deletes are still sent after the user has
 /// stopped the job.
 const SAVE_EVERY: Duration = Duration::from_millis(250);
@@ -263,7 +263,7 @@ impl Console {
             match self.step(user, &mut record, &mut job).await {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => return,
-                Err(error) if error.is_temporary() => sleep(PAUSE_WHEN_UNAVAILABLE).await,
+                Err(error) if error.is_temporary() => sleep(RETRY_DELAY).await,
                 Err(error) => {
                     tracing::warn!(
                         id = record.id,
@@ -286,7 +286,7 @@ impl Console {
         if !self.save(record, job).await? || !job.is_running() {
             return Ok(ControlFlow::Break(()));
         }
-        let user = self.refreshed(user, job.client).await?;
+        let user = self.reload_user(user, job.client).await?;
         let user =
             &user.ok_or_else(|| ConsoleError::signed_out("The access key is no longer valid."))?;
         let page = self.list(user, &job.folder, &job.after, PAGE_SIZE).await?;
@@ -317,7 +317,7 @@ impl Console {
     ) -> Reply<ControlFlow<()>> {
         let (bucket, as_of_ms) = (&job.folder.bucket.clone(), job.as_of_ms);
         let delete = |object| {
-            retried(ATTEMPTS, move || {
+            with_retries(ATTEMPTS, move || {
                 self.delete(user, bucket, object, as_of_ms)
             })
         };

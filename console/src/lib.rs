@@ -189,7 +189,7 @@ impl AdminService for Console {
         {
             response.extensions_mut().insert(Routine);
         }
-        harden(&mut response);
+        add_security_headers(&mut response);
         response
     }
 }
@@ -235,7 +235,7 @@ fn redirect_to_console() -> Response<Body> {
 
 /// Adds default security headers. Only the console's own files set a different content security
 /// policy, so no other response can run scripts in the console's origin.
-fn harden(response: &mut Response<Body>) {
+fn add_security_headers(response: &mut Response<Body>) {
     let headers = response.headers_mut();
     for (name, value) in [
         (

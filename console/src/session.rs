@@ -84,24 +84,24 @@ pub async fn sign_in_path(metadata: &Metadata, access_key: &str) -> Result<Strin
 
 impl Console {
     pub(crate) async fn session(&self, request: &ApiRequest) -> Reply<Session> {
-        let token = self.token_of(request).ok_or_else(ended)?;
+        let token = self.token_of(request).ok_or_else(session_ended)?;
         let record = self
             .metadata()
             .console_record(RecordKind::Session, &hash(&[token]))
             .await?;
-        let record = record.ok_or_else(ended)?;
+        let record = record.ok_or_else(session_ended)?;
         let user = self
             .user(&record.owner, Some(&seed(token)), request.client)
             .await?;
         let user = user
             .filter(|user| record.detail == proof(token, user))
-            .ok_or_else(ended)?;
+            .ok_or_else(session_ended)?;
         // Another tab may have signed in with another key since this page was loaded.
         if request
             .header("x-holdfast-key")
             .is_some_and(|shown| shown != hex::encode(user.access_key()))
         {
-            return Err(ended());
+            return Err(session_ended());
         }
         tracing::Span::current().record("access_key", user.access_key());
         request.trail().identity(&user.key.identity);
@@ -122,7 +122,7 @@ impl Console {
             .await?
         {
             metadata.remove_console_record(record).await?;
-            return Err(ended());
+            return Err(session_ended());
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Console {
             .as_ref()
             .is_err_and(|it| it.status == StatusCode::UNAUTHORIZED)
         {
-            self.sign_ins.forgive(&attempt);
+            self.sign_ins.refund(&attempt);
         }
         let user = user?;
         request.trail().identity(&user.key.identity);
@@ -304,7 +304,7 @@ impl Console {
     }
 }
 
-fn ended() -> ConsoleError {
+fn session_ended() -> ConsoleError {
     ConsoleError::signed_out("Your session has ended. Sign in again.")
 }
 

@@ -74,7 +74,7 @@ impl SignInLimit {
         Ok(Attempt(counters))
     }
 
-    pub(crate) fn forgive(&self, attempt: &Attempt) {
+    pub(crate) fn refund(&self, attempt: &Attempt) {
         let mut failures = self.failures.lock();
         for counter in attempt.0 {
             failures
@@ -93,7 +93,7 @@ mod tests {
         let (limit, now) = (SignInLimit::default(), Instant::now());
         let tries = |last: u8, key: &str, at| limit.begin_at([192, 0, 2, last].into(), key, at);
         for _ in 0..2 * MAX_FOR_ADDRESS {
-            limit.forgive(&tries(1, "a", now).unwrap());
+            limit.refund(&tries(1, "a", now).unwrap());
         }
         assert!((0..MAX_FOR_KEY).all(|_| tries(1, "a", now).is_ok()));
         assert_eq!(tries(1, "a", now).err(), Some(WINDOW));

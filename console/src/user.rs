@@ -77,7 +77,7 @@ impl Console {
     }
 
     /// Reloads a user's key. Returns `None` if it is no longer valid.
-    pub(crate) async fn refreshed(&self, user: &User, client: Client) -> Reply<Option<User>> {
+    pub(crate) async fn reload_user(&self, user: &User, client: Client) -> Reply<Option<User>> {
         let key = self.key(user.access_key()).await?;
         let current = key.and_then(|key| User::new(key, user.token.clone(), client));
         Ok(current.filter(|it| it.secret == user.secret))
@@ -170,7 +170,7 @@ impl Console {
 
 /// Retries a request that gets 503, such as from a rate limit. Each pause is 250 ms longer than the
 /// previous one.
-pub(crate) async fn retried<T, F: Future<Output = Reply<T>>>(
+pub(crate) async fn with_retries<T, F: Future<Output = Reply<T>>>(
     attempts: u32,
     request: impl Fn() -> F,
 ) -> Reply<T> {

@@ -54,7 +54,7 @@ impl Outcomes {
             None => {
                 counter.succeeded.fetch_add(1, Ordering::Relaxed);
             }
-            Some(error) if is_fault_of_store(error) || lacks_drives(error, head, operation) => {
+            Some(error) if is_store_fault(error) || lacks_drives(error, head, operation) => {
                 counter.fail(error.into());
             }
             Some(_) => {}
@@ -62,17 +62,17 @@ impl Outcomes {
     }
 }
 
-fn is_fault_of_store(error: &S3Error) -> bool {
+fn is_store_fault(error: &S3Error) -> bool {
     match error.code() {
         ErrorCode::InternalError => true,
-        ErrorCode::ServiceUnavailable => !error.source().is_some_and(can_be_provoked),
+        ErrorCode::ServiceUnavailable => !error.source().is_some_and(client_can_cause),
         _ => false,
     }
 }
 
 /// Whether a client can cause this 503 in a healthy store. Every 503 that is not listed here counts
 /// as a failure.
-fn can_be_provoked(cause: &(dyn Error + 'static)) -> bool {
+fn client_can_cause(cause: &(dyn Error + 'static)) -> bool {
     use MetadataError::{Abandoned, StaleContext};
     let is_full = |lost: &QuorumLost| {
         lost.reasons
@@ -145,7 +145,7 @@ impl Counter {
     /// Records one failure if any object of a batch failed through the store's fault, although the
     /// batch has status 200.
     pub(crate) fn record_batch<'e>(&self, errors: impl IntoIterator<Item = &'e S3Error>) {
-        if let Some(error) = errors.into_iter().find(|it| is_fault_of_store(it)) {
+        if let Some(error) = errors.into_iter().find(|it| is_store_fault(it)) {
             self.fail_in_body(error.into());
         }
     }

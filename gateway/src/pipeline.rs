@@ -417,9 +417,9 @@ impl Pipeline {
             (Some(bucket), None) => self.service.cors_rules(bucket).await,
         };
         match rules {
-            Ok(Some(rules)) => cors::let_read(response, &rules, method, &origin),
+            Ok(Some(rules)) => cors::add_rule_headers(response, &rules, method, &origin),
             Ok(None) if self.allows_origin(head) => {
-                cors::let_any_origin_read(response.headers_mut(), &origin, Cookies::Allowed);
+                cors::expose_to_any_origin(response.headers_mut(), &origin, Cookies::Allowed);
             }
             Ok(None) => {}
             // The response is still sent, but the script can't read it.

@@ -88,7 +88,7 @@ impl Session {
         const ACTION: &str = "admin:UpdateAccount";
         self.authorize_administrator(ACTION)?;
         self.change(ACTION, account, || async {
-            let mut record = self.other_than_first(account).await?;
+            let mut record = self.non_first_account(account).await?;
             self.check_account_name(new_name, Some(record.id)).await?;
             record.name = new_name.to_owned();
             Ok(((), vec![IamChange::PutAccount(record)]))
@@ -102,7 +102,7 @@ impl Session {
         const ACTION: &str = "admin:DeleteAccount";
         self.authorize_administrator(ACTION)?;
         let deleted = self.change(ACTION, account, || async {
-            let id = self.other_than_first(account).await?.id;
+            let id = self.non_first_account(account).await?.id;
             let metadata = self.metadata();
             let entities = metadata.iam_count::<IamUser>(id).await?
                 + metadata.iam_count::<IamGroup>(id).await?
@@ -110,7 +110,7 @@ impl Session {
                 + metadata.iam_count::<OidcProvider>(id).await?
                 + metadata.iam_count::<ManagedPolicy>(id).await?;
             if entities > 0 {
-                return Err(IamError::must_first(
+                return Err(IamError::delete_conflict(
                     "delete the account's users, groups, roles, providers and policies",
                 ));
             }
@@ -118,7 +118,7 @@ impl Session {
         });
         match deleted.await {
             Err(IamError::Metadata(MetadataError::Refused(AccessRefusal::AccountHasBuckets))) => {
-                Err(IamError::must_first("delete the account's buckets"))
+                Err(IamError::delete_conflict("delete the account's buckets"))
             }
             other => other,
         }
@@ -133,7 +133,7 @@ impl Session {
         found.ok_or_else(|| IamError::not_found("account", account))
     }
 
-    async fn other_than_first(&self, account: &str) -> Result<AccountRecord> {
+    async fn non_first_account(&self, account: &str) -> Result<AccountRecord> {
         let record = self.account_named(account).await?;
         if record.id == AccountId::FIRST {
             return Err(IamError::UnmodifiableEntity(

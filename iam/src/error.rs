@@ -108,7 +108,7 @@ impl IamError {
         Self::AccessDenied("The key that signed this request has been revoked.".to_owned())
     }
 
-    pub(super) fn must_first(step: &str) -> Self {
+    pub(super) fn delete_conflict(step: &str) -> Self {
         Self::DeleteConflict(format!("Cannot delete entity, must {step} first."))
     }
 }

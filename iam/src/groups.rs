@@ -97,7 +97,7 @@ impl Session {
                 .await?
                 .is_empty()
             {
-                return Err(IamError::must_first("remove users from group"));
+                return Err(IamError::delete_conflict("remove users from group"));
             }
             self.check_holds_no_policies(&group.id).await?;
             Ok(((), vec![IamChange::DeleteGroup(group.id)]))

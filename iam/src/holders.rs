@@ -140,10 +140,10 @@ impl Session {
             .await?
             .is_empty()
         {
-            return Err(IamError::must_first("detach all policies"));
+            return Err(IamError::delete_conflict("detach all policies"));
         }
         if !self.metadata().inline_policies(holder_id).await?.is_empty() {
-            return Err(IamError::must_first("delete policies"));
+            return Err(IamError::delete_conflict("delete policies"));
         }
         Ok(())
     }

@@ -53,7 +53,7 @@ use crate::oidc::Issuers;
 /// Maximum number of attempts for a change, enough for dozens of busy gateways. Each failed attempt
 /// means that another process has committed a change.
 const MAX_ATTEMPTS: usize = 500;
-/// Maximum wait for the lock `Iam::changing`. After that, a change runs without the lock, beside
+/// Maximum wait for the lock `Iam::change_lock`. After that, a change runs without the lock, beside
 /// the one that holds it.
 const MAX_LOCK_WAIT: Duration = Duration::from_secs(20);
 
@@ -67,7 +67,7 @@ pub struct Iam {
     issuers: Arc<Issuers>,
     /// Serializes this process's changes, because one of any two concurrent changes would have to
     /// retry.
-    changing: Arc<tokio::sync::Mutex<()>>,
+    change_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Iam {
@@ -79,7 +79,7 @@ impl Iam {
             root_key: None,
             region: None,
             issuers: Arc::default(),
-            changing: Arc::default(),
+            change_lock: Arc::default(),
         }
     }
 
@@ -187,7 +187,7 @@ impl Session {
     where
         F: Future<Output = Result<(T, Vec<IamChange>)>>,
     {
-        let _guard = tokio::time::timeout(MAX_LOCK_WAIT, self.iam.changing.lock()).await;
+        let _guard = tokio::time::timeout(MAX_LOCK_WAIT, self.iam.change_lock.lock()).await;
         for _ in 0..MAX_ATTEMPTS {
             let version = self.metadata().iam_version().await?;
             let (result, changes) = plan().await?;

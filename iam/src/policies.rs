@@ -183,12 +183,12 @@ impl Session {
         self.change(ACTION, arn, || async {
             let policy = self.find_own_policy(ACTION, arn).await?;
             if self.metadata().attachment_count(self.account, arn).await? > 0 {
-                return Err(IamError::must_first(
+                return Err(IamError::delete_conflict(
                     "detach the policy from all users, groups, roles and providers",
                 ));
             }
             if self.metadata().policy_versions(&policy.id).await?.len() > 1 {
-                return Err(IamError::must_first(
+                return Err(IamError::delete_conflict(
                     "delete the versions other than the default version",
                 ));
             }

@@ -204,20 +204,20 @@ impl Session {
     /// Checks that the caller may attach the policy: it must have all permissions that the policy
     /// allows.
     pub(super) fn check_may_add(&self, document: &str) -> Result<()> {
-        Ok(covers(&self.caller, &stored(document))?)
+        Ok(covers(&self.caller, &stored_policy(document))?)
     }
 
     /// Checks that the caller may remove the policy: it must have all permissions that the policy
     /// denies.
     pub(super) fn check_may_remove(&self, document: &str) -> Result<()> {
-        Ok(covers_removal(&self.caller, &stored(document))?)
+        Ok(covers_removal(&self.caller, &stored_policy(document))?)
     }
 
     pub(super) fn check_may_replace(&self, old: &str, new: &str) -> Result<()> {
         Ok(covers_change(
             &self.caller,
-            Some(&stored(old)),
-            Some(&stored(new)),
+            Some(&stored_policy(old)),
+            Some(&stored_policy(new)),
         )?)
     }
 
@@ -323,7 +323,7 @@ impl Session {
         let access_keys = self.metadata().keys_of(self.account, Some(&old.id)).await?;
         documents.extend(access_keys.into_iter().filter_map(|key| key.policy));
         for document in documents {
-            let policy = stored(&document);
+            let policy = stored_policy(&document);
             if policy
                 .condition_keys()
                 .any(|key| keys.contains(&key.to_lowercase()))
@@ -377,7 +377,7 @@ fn refused(error: PolicyError) -> IamError {
 }
 
 /// Parses a stored document as request evaluation does: an unreadable one denies everything.
-fn stored(document: &str) -> AccessPolicy {
+fn stored_policy(document: &str) -> AccessPolicy {
     AccessPolicy::parse_stored(document, PolicyKind::Identity)
 }
 

@@ -367,7 +367,7 @@ impl Session {
     ) -> Result<Page<ListedSession>> {
         let filter = self.session_filter("iam:ListSessions", selector).await?;
         let (after, limit) = (
-            printable(page.after())?.unwrap_or_default(),
+            check_printable(page.after())?.unwrap_or_default(),
             page.fetch_limit()?,
         );
         let sessions = self.metadata().sessions(&filter, &after, limit).await?;
@@ -460,9 +460,9 @@ impl Session {
         };
         Ok(SessionFilter {
             account: self.account,
-            access_key: printable(selector.access_key)?,
+            access_key: check_printable(selector.access_key)?,
             role_id,
-            subject: printable(selector.subject)?,
+            subject: check_printable(selector.subject)?,
         })
     }
 }
@@ -506,7 +506,7 @@ fn compact(document: &str) -> String {
 }
 
 /// Rejects control characters, because PostgreSQL does not accept NUL in text.
-fn printable(text: Option<&str>) -> Result<Option<String>> {
+fn check_printable(text: Option<&str>) -> Result<Option<String>> {
     if text.is_some_and(|it| it.contains(char::is_control)) {
         return Err(IamError::Validation(
             "An access key or a subject has no control characters.".to_owned(),

@@ -95,10 +95,10 @@ impl Session {
                 .await?
                 .is_empty()
             {
-                return Err(IamError::must_first("delete access keys"));
+                return Err(IamError::delete_conflict("delete access keys"));
             }
             if !self.metadata().groups_of_user(&user.id).await?.is_empty() {
-                return Err(IamError::must_first("remove the user from all groups"));
+                return Err(IamError::delete_conflict("remove the user from all groups"));
             }
             self.check_holds_no_policies(&user.id).await?;
             Ok(((), vec![IamChange::DeleteUser(user.id)]))

@@ -56,11 +56,11 @@ pub fn account_of(arn: &str) -> Option<AccountId> {
 
 /// Whether two ARNs name the same user or role, ignoring paths and letter case.
 pub fn is_same_entity(one: &str, other: &str) -> bool {
-    fn ends(arn: &str) -> Option<(&str, &str)> {
+    fn prefix_and_name(arn: &str) -> Option<(&str, &str)> {
         let (kind, path) = arn.strip_prefix(IAM_PREFIX)?.split_once('/')?;
         Some((kind, path.rsplit('/').next()?))
     }
-    let both = ends(one).zip(ends(other));
+    let both = prefix_and_name(one).zip(prefix_and_name(other));
     both.is_some_and(|(one, other)| one.0 == other.0 && one.1.eq_ignore_ascii_case(other.1))
 }
 

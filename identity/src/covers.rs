@@ -284,7 +284,7 @@ impl Right<'_> {
         match &self.granter.0.key_limit {
             None => true,
             Some(KeyLimit::Policy(limit)) => self.is_held_under(&[limit]),
-            Some(KeyLimit::Released(_)) => false,
+            Some(KeyLimit::Legacy(_)) => false,
         }
     }
 

@@ -37,7 +37,7 @@ pub struct Decision<'a> {
 
 /// A statement and its location.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Cited<'a> {
+pub(crate) struct CitedStatement<'a> {
     pub(crate) source: &'a str,
     pub(crate) policy: &'a AccessPolicy,
     pub(crate) index: usize,
@@ -45,26 +45,26 @@ pub(crate) struct Cited<'a> {
 }
 
 /// An Allow that would apply except for the named condition.
-pub(crate) type NearMiss<'a> = Option<(Cited<'a>, &'a str)>;
+pub(crate) type NearMiss<'a> = Option<(CitedStatement<'a>, &'a str)>;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reason<'a> {
     Root,
     RootManagesPolicy,
-    Allow(Cited<'a>),
+    Allow(CitedStatement<'a>),
     Grant(&'static str, &'a Grant),
 
     NeedsObject,
 
-    Deny(Cited<'a>),
-    UnevaluableDeny(Cited<'a>),
+    Deny(CitedStatement<'a>),
+    UnevaluableDeny(CitedStatement<'a>),
     /// The Deny may apply to some of the resources under a prefix.
-    PartialDeny(Cited<'a>),
+    PartialDeny(CitedStatement<'a>),
     /// The Deny applies to the named base bucket of a fork.
-    BaseDeny(Cited<'a>, &'a str),
+    BaseDeny(CitedStatement<'a>, &'a str),
     /// The action could make a fork public, and so expose objects that the caller may not read in
     /// the named base bucket.
-    OpensBase(Cited<'a>, &'a str),
+    OpensBase(CitedStatement<'a>, &'a str),
     /// The action changes the audit log's bucket, and the caller lacks the permission for that.
     AuditLog,
     NoIdentityAllow(NearMiss<'a>),
@@ -175,7 +175,7 @@ impl Decision<'_> {
             }
             reason => return reason.to_string(),
         };
-        format!("{text}{}", Missed(near_miss))
+        format!("{text}{}", NearMissSuffix(near_miss))
     }
 
     /// Returns the action that was evaluated.
@@ -319,14 +319,14 @@ impl fmt::Display for Reason<'_> {
             Self::NotFirstAccount => ("only the first account can administer the cluster", None),
             Self::OwnerAccountOnly => ("only the account that owns the resource can do this", None),
         };
-        write!(f, "{text}{}", Missed(near_miss))
+        write!(f, "{text}{}", NearMissSuffix(near_miss))
     }
 }
 
 /// Formats the suffix of an explanation that mentions a near miss.
-struct Missed<'a>(NearMiss<'a>);
+struct NearMissSuffix<'a>(NearMiss<'a>);
 
-impl fmt::Display for Missed<'_> {
+impl fmt::Display for NearMissSuffix<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |(cited, condition)| {
             write!(
@@ -337,7 +337,7 @@ impl fmt::Display for Missed<'_> {
     }
 }
 
-impl fmt::Display for Cited<'_> {
+impl fmt::Display for CitedStatement<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Statement[{}]", self.index)?;
         if let Some(sid) = &self.statement.sid {

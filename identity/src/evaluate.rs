@@ -296,7 +296,7 @@ impl<'a> Evaluation<'a> {
         match identity.key_limit.as_ref()? {
             KeyLimit::Policy(policy) if identity.is_assumed() => Some((SESSION_POLICY, policy)),
             KeyLimit::Policy(policy) => Some((KEY_LIMIT, policy)),
-            KeyLimit::Released(_) => None,
+            KeyLimit::Legacy(_) => None,
         }
     }
 

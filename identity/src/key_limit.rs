@@ -21,7 +21,7 @@ pub enum KeyLimit {
     /// The limit of a *legacy* key: a root key made by `holdfast admin key create`, in the form
     /// that earlier releases stored. The key can use S3 only, and can't set a bucket policy or a
     /// website.
-    Released(Arc<KeyPolicy>),
+    Legacy(Arc<KeyPolicy>),
     /// Any identity policy.
     Policy(Arc<AccessPolicy>),
 }
@@ -30,7 +30,7 @@ impl KeyLimit {
     /// Reads the policy that `holdfast admin key create` stored. An unreadable policy allows nothing.
     pub fn from_root_key_policy(stored: &str) -> Self {
         match serde_json::from_str(stored) {
-            Ok(policy) => Self::Released(Arc::new(policy)),
+            Ok(policy) => Self::Legacy(Arc::new(policy)),
             Err(_) => Self::from_iam_policy(stored),
         }
     }
@@ -45,7 +45,7 @@ impl KeyLimit {
 impl fmt::Display for KeyLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Released(policy) => policy.fmt(f),
+            Self::Legacy(policy) => policy.fmt(f),
             Self::Policy(policy) if policy.is_unreadable() => {
                 f.write_str("nothing: its policy can't be read")
             }

@@ -120,7 +120,7 @@ impl Identity {
     /// changes and a weaker public access block.
     pub fn legacy_key_policy(&self) -> Option<&KeyPolicy> {
         match &self.key_limit {
-            Some(KeyLimit::Released(policy)) => Some(policy),
+            Some(KeyLimit::Legacy(policy)) => Some(policy),
             _ => None,
         }
     }

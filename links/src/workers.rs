@@ -28,7 +28,7 @@ pub const IMPORT: &str = "import";
 /// The name of [`LinkWorker`].
 pub const LINKS: &str = "links";
 /// Maximum number of concurrent imports. Each holds a few pages of its source's listing in memory.
-const IMPORTS_AT_ONCE: usize = 8;
+const CONCURRENT_IMPORTS: usize = 8;
 const RETRY: Backoff = Backoff::from_millis(500, 15_000);
 const COMPARE_EVERY_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -152,7 +152,7 @@ impl Worker for ImportWorker {
             );
             // The short final phases may exceed the limit, so that they don't wait for the copying
             // of other buckets.
-            if self.jobs.running() < IMPORTS_AT_ONCE * if is_long { 1 } else { 2 } {
+            if self.jobs.running() < CONCURRENT_IMPORTS * if is_long { 1 } else { 2 } {
                 self.jobs.start(import.bucket, settings(import), || {
                     self.engine.clone().run_import(import.clone())
                 });

@@ -114,7 +114,7 @@ pub async fn dial(
     port: u16,
     allowance: Allowance,
 ) -> Result<Box<dyn Stream>, DialError> {
-    let addresses = admitted(net, host, port, allowance);
+    let addresses = allowed_addresses(net, host, port, allowance);
     let proxy = net.proxy().filter(|it| it.is_for_host(host));
     if let Some(proxy) = proxy.filter(|it| it.resolves(host)) {
         // A network behind a proxy often has no resolver for outside names. So a failed or slow
@@ -143,7 +143,7 @@ pub async fn dial(
 }
 
 /// Returns the allowed addresses of `host`. The list is never empty.
-async fn admitted(
+async fn allowed_addresses(
     net: &dyn Net,
     host: &str,
     port: u16,
@@ -160,18 +160,18 @@ async fn admitted(
             })?,
     };
     let first = all.first().copied().ok_or_else(|| no_address(host))?;
-    let admitted: Vec<IpAddr> = all
+    let allowed_addresses: Vec<IpAddr> = all
         .into_iter()
         .filter(|ip| allowance.admits(*ip))
         .take(MAX_ADDRESSES)
         .collect();
-    if admitted.is_empty() {
+    if allowed_addresses.is_empty() {
         return Err(DialError::Blocked {
             host: host.to_owned(),
             address: first,
         });
     }
-    Ok(admitted)
+    Ok(allowed_addresses)
 }
 
 fn no_address(host: &str) -> DialError {

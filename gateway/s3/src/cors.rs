@@ -50,7 +50,7 @@ impl Preflight {
         Ok(Self {
             origin: origin.clone(),
             method,
-            headers: requested(headers).ok_or_else(|| not_allowed(method, target))?,
+            headers: requested_headers(headers).ok_or_else(|| not_allowed(method, target))?,
         })
     }
 
@@ -114,7 +114,7 @@ pub enum Cookies {
 }
 
 /// Lets a page of any origin read a response and all its `headers`.
-pub fn let_any_origin_read(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies) {
+pub fn expose_to_any_origin(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies) {
     let names: Vec<HeaderName> = headers.keys().cloned().collect();
     put(
         headers,
@@ -147,7 +147,7 @@ pub fn cross_origin_request(
 }
 
 /// Adds the headers that let the requesting script read the response, if a rule matches.
-pub fn let_read(
+pub fn add_rule_headers(
     response: &mut Response<ResponseBody>,
     configuration: &CorsConfiguration,
     method: CorsMethod,
@@ -212,7 +212,7 @@ fn origin(headers: &HeaderMap) -> Option<&HeaderValue> {
 
 /// Returns the headers that a preflight asks for, or `None` if a name is invalid or there are too
 /// many.
-fn requested(headers: &HeaderMap) -> Option<Vec<HeaderName>> {
+fn requested_headers(headers: &HeaderMap) -> Option<Vec<HeaderName>> {
     let mut names = Vec::new();
     for value in headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
         let list = value.to_str().ok()?;

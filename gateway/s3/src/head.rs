@@ -154,7 +154,7 @@ impl Headers {
     ///
     /// # Errors
     /// `InvalidArgument` as [`Self::get`], and for an invalid date.
-    pub fn deciding_date(&self, name: &HeaderName) -> Result<Option<Timestamp>, S3Error> {
+    pub fn strict_date(&self, name: &HeaderName) -> Result<Option<Timestamp>, S3Error> {
         let Some(text) = self.get(name)? else {
             return Ok(None);
         };

@@ -30,7 +30,7 @@ pub(super) struct Check<'a> {
     /// The snapshot or time at which the bucket is read. `None` for its current state.
     point: Option<&'a Point>,
     pub(super) version_id: Option<&'a str>,
-    pub(super) stored: Stored<'a>,
+    pub(super) stored: VersionLookup<'a>,
     /// The value of `s3:prefix`, if it overrides the request's.
     pub(super) prefix: Option<&'a str>,
     resource: String,
@@ -47,7 +47,7 @@ pub(super) struct Check<'a> {
 
 /// The lookup state of the version that a request names.
 #[derive(Clone, Copy)]
-pub(super) enum Stored<'a> {
+pub(super) enum VersionLookup<'a> {
     Unread,
     Missing,
     Version(&'a Version),
@@ -88,7 +88,7 @@ impl<'a> Check<'a> {
             bucket: None,
             point: None,
             version_id,
-            stored: Stored::Unread,
+            stored: VersionLookup::Unread,
             prefix: None,
             key,
             resource: match (bucket, key) {
@@ -130,7 +130,7 @@ impl<'a> Check<'a> {
         self
     }
 
-    pub(super) const fn on(mut self, stored: Stored<'a>) -> Self {
+    pub(super) const fn on(mut self, stored: VersionLookup<'a>) -> Self {
         self.stored = stored;
         self
     }
@@ -214,7 +214,7 @@ impl<'a> Check<'a> {
     pub(super) const fn passes(&self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Allowed => true,
-            Outcome::DependsOnObject => matches!(self.stored, Stored::Unread),
+            Outcome::DependsOnObject => matches!(self.stored, VersionLookup::Unread),
             Outcome::Denied => false,
         }
     }
@@ -249,11 +249,11 @@ impl<'a> Check<'a> {
     ) -> T {
         self.scope.set(need.scope);
         let stored = match self.stored {
-            Stored::Version(version) => version.attributes.access.as_ref(),
-            Stored::Unread | Stored::Missing => None,
+            VersionLookup::Version(version) => version.attributes.access.as_ref(),
+            VersionLookup::Unread | VersionLookup::Missing => None,
         };
         let is_access_known =
-            need.scope != Scope::Version || !matches!(self.stored, Stored::Unread);
+            need.scope != Scope::Version || !matches!(self.stored, VersionLookup::Unread);
         let private = self
             .bucket
             .filter(|bucket| is_access_known && stored.is_none() && uses_acls(bucket))

@@ -21,7 +21,7 @@ use holdfast_s3::sigv4::AmzDate;
 use http::HeaderName;
 use http::header::{AUTHORIZATION, IF_NONE_MATCH, REFERER, USER_AGENT};
 
-use super::check::{Check, Stored};
+use super::check::{Check, VersionLookup};
 use super::facts::{Document, Facts, UNREADABLE};
 use super::needs::Scope;
 use crate::kms::KmsKeyName;
@@ -67,7 +67,7 @@ impl Check<'_> {
         if let Some(value) = self.staged_write_key(key) {
             return value;
         }
-        if is_about_new_object(key) {
+        if is_new_object_key(key) {
             return self.new_object_key(key);
         }
         self.request_key(key)
@@ -78,7 +78,7 @@ impl Check<'_> {
     }
 
     fn header(&self, name: HeaderName) -> Lookup<'_> {
-        readable(self.facts().header(name))
+        text_value(self.facts().header(name))
     }
 
     /// Returns the header that a key such as `s3:x-amz-acl` is named after.
@@ -117,27 +117,27 @@ impl Check<'_> {
             "aws:referer" => self.header(REFERER),
             "aws:useragent" => self.header(USER_AGENT),
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
-                readable(facts.parameter(&key["s3:".len()..]))
+                text_value(facts.parameter(&key["s3:".len()..]))
             }
             "s3:prefix" if matches!(operation, Op::CreatePin | Op::ListPins | Op::DeletePin) => {
-                readable(facts.parameter("prefix"))
+                text_value(facts.parameter("prefix"))
             }
             // A change feed contains all keys. An unknown value means that a permission which is
             // limited to some prefixes does not suffice.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
             "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),
-            "s3:versionid" => readable(self.version_id),
+            "s3:versionid" => text_value(self.version_id),
             // For a write, `If-Match: *` and `If-None-Match: "x"` don't prevent a blind overwrite.
             // They count as absent, so that they don't satisfy a policy that requires conditional
             // writes.
             "s3:if-match" => {
                 let deletes = matches!(operation, Op::DeleteObject | Op::DeleteObjects);
                 let value = facts.if_match.as_deref();
-                readable(value.filter(|it| !writes || deletes || it.trim() != "*"))
+                text_value(value.filter(|it| !writes || deletes || it.trim() != "*"))
             }
             "s3:if-none-match" => {
                 let value = facts.header(IF_NONE_MATCH);
-                readable(value.filter(|it| !writes || it.trim() == "*"))
+                text_value(value.filter(|it| !writes || it.trim() == "*"))
             }
             "s3:objectcreationoperation" => flag(matches!(
                 operation,
@@ -177,7 +177,7 @@ impl Check<'_> {
             | "s3:if-none-match"
             | "s3:objectcreationoperation"
             | "holdfast:commitmode" => Some(Lookup::NeedsObject),
-            _ => (key.starts_with("s3:x-amz-") || is_about_new_object(key))
+            _ => (key.starts_with("s3:x-amz-") || is_new_object_key(key))
                 .then_some(Lookup::NeedsObject),
         }
     }
@@ -266,8 +266,8 @@ impl Check<'_> {
     /// existing object's tags.
     fn existing_tag(&self, tag: &str) -> Lookup<'_> {
         match (self.scope.get(), self.stored) {
-            (Scope::Version, Stored::Unread) => Lookup::NeedsObject,
-            (Scope::Version, Stored::Version(version)) => {
+            (Scope::Version, VersionLookup::Unread) => Lookup::NeedsObject,
+            (Scope::Version, VersionLookup::Version(version)) => {
                 Lookup::tag(&version.attributes.tags, tag)
             }
             _ => Lookup::Absent,
@@ -352,7 +352,7 @@ impl Check<'_> {
 }
 
 /// Returns whether a key refers to an attribute that an object gets when it is created.
-fn is_about_new_object(key: &str) -> bool {
+fn is_new_object_key(key: &str) -> bool {
     const PREFIXES: [&str; 7] = [
         "s3:requestobjecttag",
         "s3:object-lock-",
@@ -375,7 +375,7 @@ fn request_tags<'t>(tags: &'t BTreeMap<String, String>, key: &str) -> Lookup<'t>
     }
 }
 
-fn readable(value: Option<&str>) -> Lookup<'_> {
+fn text_value(value: Option<&str>) -> Lookup<'_> {
     match value {
         Some(UNREADABLE) => Lookup::Unknown,
         value => value.into(),

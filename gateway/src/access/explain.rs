@@ -18,7 +18,7 @@ use holdfast_s3::query::Query;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::check::{Check, Stored};
+use super::check::{Check, VersionLookup};
 use super::needs::{self, Need, Scope};
 use super::{Facts, Object, authorize_missing, released_keys, uses_acls};
 use crate::audit::AuditDecision;
@@ -101,7 +101,9 @@ pub async fn explain<'a>(
     let mut check = Check::new(&request, name, key, question.version_id);
     check.bucket = request.bucket.as_deref();
     if scope == Scope::Version {
-        check = check.on(version.as_ref().map_or(Stored::Missing, Stored::Version));
+        check = check.on(version
+            .as_ref()
+            .map_or(VersionLookup::Missing, VersionLookup::Version));
     }
     let mut all: Vec<Need> = match single_action {
         Some(need) => vec![need],
@@ -111,7 +113,7 @@ pub async fn explain<'a>(
         all.push(all[0].on_past_state());
     }
     let mut steps: Vec<AuditDecision> = all.into_iter().map(|need| step(&check, need)).collect();
-    if let (Some(bucket), Some(key), Stored::Missing, None) =
+    if let (Some(bucket), Some(key), VersionLookup::Missing, None) =
         (check.bucket, key, check.stored, single_action)
         && steps.iter().all(|step| step.allowed)
     {

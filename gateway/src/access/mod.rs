@@ -41,7 +41,7 @@ use holdfast_s3::header;
 use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
 use holdfast_s3::op::{CopyObjectInput, CopySource, Operation, OperationKind, WriteCondition};
 
-use self::check::{Check, Stored, refusal};
+use self::check::{Check, VersionLookup, refusal};
 use self::needs::{Need, Scope};
 use crate::request::Request;
 
@@ -251,7 +251,7 @@ pub(crate) fn authorize_version(
     object: Object<'_>,
     version: &Version,
 ) -> Result<(), S3Error> {
-    let check = Check::of(request, object).on(Stored::Version(version));
+    let check = Check::of(request, object).on(VersionLookup::Version(version));
     check.operation(needs::lookup_of(request.facts.operation()))?;
     request.charge();
     Ok(())
@@ -312,7 +312,7 @@ pub(crate) fn would_allow(
     object: Object<'_>,
     version: &Version,
 ) -> bool {
-    let check = Check::of(request, object).on(Stored::Version(version));
+    let check = Check::of(request, object).on(VersionLookup::Version(version));
     check.would_allow(needs::main(kind, object.version_id))
 }
 
@@ -332,7 +332,7 @@ pub(crate) fn authorize_copied_tags(
     );
     let read = needs::main(OperationKind::GetObjectTagging, source.version_id);
     Check::of(request, source)
-        .on(Stored::Version(version))
+        .on(VersionLookup::Version(version))
         .require(read)?;
     let mut tagging = request.clone();
     tagging.facts.tags = version.attributes.tags.clone();

@@ -9,7 +9,7 @@ use holdfast_metadata::objects::groups::GroupWrite;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::op::OperationKind;
 
-use super::check::{Check, Stored};
+use super::check::{Check, VersionLookup};
 use super::needs::{self, Need, Scope};
 use super::{Object, uses_acls};
 use crate::request::Request;
@@ -33,7 +33,7 @@ pub(crate) fn authorize_renamed(
 ) -> Result<(), S3Error> {
     if !version.attributes.tags.is_empty() {
         let read = needs::main(OperationKind::GetObjectTagging, None);
-        let check = Check::of(request, source).on(Stored::Version(version));
+        let check = Check::of(request, source).on(VersionLookup::Version(version));
         check.require(read)?;
     }
     authorize_inherited(request, Object { key, ..source }, &version.attributes)

@@ -9,7 +9,7 @@ const MAX_LEN: usize = 32 << 10;
 const SECRET_NAMES: [&str; 5] = ["secret", "token", "password", "signature", "credential"];
 
 /// Returns `value` with secrets removed, truncated if it is too long.
-pub(super) fn loggable(name: &str, mut value: Value) -> Value {
+pub(super) fn sanitize(name: &str, mut value: Value) -> Value {
     redact(name, &mut value);
     match value.to_string() {
         text if text.len() > MAX_LEN => format!("{text:.MAX_LEN$}...").into(),

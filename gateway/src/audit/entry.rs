@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
-use super::arguments::loggable;
+use super::arguments::sanitize;
 use super::event::{principal_of, without_misplaced_signature};
 use super::{
     AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditShare, AuditUnavailable,
@@ -133,7 +133,7 @@ impl Trail {
     /// hidden.
     pub fn argument(&self, name: &str, value: Value) {
         if self.is_recording && !value.is_null() {
-            let value = loggable(name, value);
+            let value = sanitize(name, value);
             self.update(|it| drop(it.arguments.insert(name.to_owned(), value)));
         }
     }

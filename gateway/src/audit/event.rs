@@ -48,7 +48,7 @@ pub(super) fn without_misplaced_signature(mut event: AuditEvent) -> AuditEvent {
         .flat_map(|it| [&mut it.resource, &mut it.reason]);
     (names.into_iter().flatten().chain(decisions))
         .chain([&mut event.path])
-        .for_each(cut_at_credential);
+        .for_each(truncate_at_credential);
     event
 }
 
@@ -73,7 +73,7 @@ pub(super) fn event_of_request(line: &[u8], request_id: &str) -> Option<AuditEve
 
 /// Truncates `text` before the value of its first signature or token parameter, even if that was
 /// percent-encoded several times.
-fn cut_at_credential(text: &mut String) {
+fn truncate_at_credential(text: &mut String) {
     let lower = text.to_ascii_lowercase();
     let names = ["signature", "security-token"].into_iter();
     let ends = names.flat_map(|name| lower.match_indices(name).map(|(at, name)| at + name.len()));

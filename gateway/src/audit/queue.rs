@@ -25,10 +25,10 @@ use crate::metrics::Metrics;
 /// About 100,000 events.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 /// How long a response waits for its event, and how long shutdown waits for all events.
-const WAIT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A write that takes longer than this counts as failing until it ends.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
-const RETRY: Backoff = Backoff::from_millis(50, 2000);
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(50, 2000);
 
 /// Builds the line of an event about the log itself, from an operation and a detail.
 type Notice = Box<dyn Fn(&str, Option<String>) -> Bytes + Send + Sync>;
@@ -141,7 +141,7 @@ impl Queue {
 
     async fn wait(&self, position: u64) -> Result<(), AuditUnavailable> {
         let mut written = self.written.subscribe();
-        match timeout(WAIT, written.wait_for(|count| *count >= position)).await {
+        match timeout(WRITE_TIMEOUT, written.wait_for(|count| *count >= position)).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(AuditUnavailable),
         }
@@ -196,7 +196,7 @@ impl Queue {
     }
 
     async fn write(&self, target: &dyn AuditTarget, batch: &Bytes) {
-        let mut pause = RETRY.first;
+        let mut pause = RETRY_BACKOFF.first;
         loop {
             let mut attempt = pin!(target.write(batch.clone()));
             let outcome = match timeout(SLOW_WRITE, &mut attempt).await {
@@ -214,7 +214,7 @@ impl Queue {
                 Err(cause) => self.fail(cause),
             }
             sleep(pause).await;
-            pause = RETRY.after(pause);
+            pause = RETRY_BACKOFF.after(pause);
         }
     }
 

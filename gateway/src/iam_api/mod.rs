@@ -177,7 +177,7 @@ impl IamApi {
             service,
             cors::cross_origin_request(&head.method, &head.headers),
         ) {
-            cors::let_any_origin_read(response.headers_mut(), &origin, Cookies::Refused);
+            cors::expose_to_any_origin(response.headers_mut(), &origin, Cookies::Refused);
         }
         if is_unread && head.version < Version::HTTP_2 {
             response

@@ -17,7 +17,7 @@ use super::{KeyService, KmsError, KmsKeyName, ObjectKey};
 pub struct KeyFile {
     path: PathBuf,
     /// The keys as text, if they were given directly instead of in a file.
-    fixed: Option<Zeroizing<String>>,
+    inline_keys: Option<Zeroizing<String>>,
 }
 
 impl KeyFile {
@@ -26,7 +26,10 @@ impl KeyFile {
     /// # Errors
     /// If the file can't be read, or a line is not a key.
     pub fn open(path: PathBuf) -> Result<Self, KmsError> {
-        let file = Self { path, fixed: None };
+        let file = Self {
+            path,
+            inline_keys: None,
+        };
         file.parse(std::fs::read(&file.path))?;
         Ok(file)
     }
@@ -38,7 +41,7 @@ impl KeyFile {
     pub fn of_variable(name: &str, value: String) -> Result<Self, KmsError> {
         let file = Self {
             path: name.into(),
-            fixed: Some(value.clone().into()),
+            inline_keys: Some(value.clone().into()),
         };
         file.parse(Ok(value.into_bytes()))?;
         Ok(file)
@@ -69,7 +72,7 @@ impl KeyFile {
 
     /// Returns the versions of a key, oldest first.
     async fn versions(&self, name: &KmsKeyName) -> Result<Vec<MasterKey>, KmsError> {
-        let keys = match &self.fixed {
+        let keys = match &self.inline_keys {
             Some(text) => self.parse(Ok(text.to_string().into_bytes()))?,
             None => self.parse(tokio::fs::read(&self.path).await)?,
         };

@@ -38,7 +38,7 @@ const MAX_CACHED: usize = 50_000;
 const DEADLINE: Duration = Duration::from_secs(6);
 /// If a lookup takes this long to fail, further calls fail immediately for the same duration.
 /// Otherwise a GetObjects of 5,000 keys would wait for hundreds of timeouts.
-const HANG: Duration = Duration::from_secs(2);
+const HANG_THRESHOLD: Duration = Duration::from_secs(2);
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a key service returned no key. The message is meant for the log.
@@ -161,9 +161,9 @@ impl Kms {
         let began = Instant::now();
         let found = timeout(DEADLINE, lookup).await.unwrap_or_else(timed_out);
         if let Err(KmsError::Unavailable(cause)) = &found
-            && began.elapsed() >= HANG
+            && began.elapsed() >= HANG_THRESHOLD
         {
-            self.hang.record(cause.clone(), HANG);
+            self.hang.record(cause.clone(), HANG_THRESHOLD);
         }
         match &found {
             Err(_) => self.evict(&id, &entry),

@@ -22,7 +22,7 @@ use holdfast_s3::op::{
 
 use super::Handler;
 use super::error::{Target, corrupt};
-use super::get::version::{LOOKUPS, kept_changing};
+use super::get::version::{MAX_LOOKUPS, kept_changing};
 use crate::access::uses_acls;
 
 impl Handler {
@@ -90,7 +90,7 @@ impl Handler {
         input: &BucketInput,
     ) -> Result<AccessControlPolicy, S3Error> {
         let access = &self.bucket_context(&input.bucket).await?.access;
-        Ok(rules::in_force(access, &access.owner, &access.acl))
+        Ok(rules::effective_acl(access, &access.owner, &access.acl))
     }
 
     pub(super) async fn put_bucket_acl(&self, input: PutBucketAclInput) -> Result<(), S3Error> {
@@ -111,8 +111,8 @@ impl Handler {
             .await?;
         let access = &self.bucket_context(&input.bucket).await?.access;
         let acl = match &found.version.attributes.access {
-            Some(object) => rules::in_force(access, &object.owner, &object.acl),
-            None => rules::in_force(access, &access.owner, &Acl::private(&access.owner)),
+            Some(object) => rules::effective_acl(access, &object.owner, &object.acl),
+            None => rules::effective_acl(access, &access.owner, &Acl::private(&access.owner)),
         };
         Ok(AccessControlPolicy {
             version_id: found.shown_id()?,
@@ -129,7 +129,7 @@ impl Handler {
         let PutObjectAclInput { object, update } = input;
         let (name, version) = (&object.bucket, object.version_id.as_ref());
         let bucket = self.bucket_context(name).await?;
-        for _ in 0..LOOKUPS {
+        for _ in 0..MAX_LOOKUPS {
             let found = self.find(name, &object.key, version).await?;
             let stored = found.version.attributes.access.as_ref();
             let has_acls = rules::acls_apply(&bucket.access);

@@ -147,7 +147,10 @@ impl Handler {
     }
 
     /// Looks up the source version of a CopyObject or UploadPartCopy.
-    pub(super) async fn find_copied(&self, source: &CopySource) -> Result<FoundObject, S3Error> {
+    pub(super) async fn find_copy_source(
+        &self,
+        source: &CopySource,
+    ) -> Result<FoundObject, S3Error> {
         let found = self.find_to_share(&source.bucket, &source.key, source.version_id.as_ref());
         let found = found.await.map_err(source_error)?;
         self.check_region(&found.bucket)?;
@@ -156,7 +159,7 @@ impl Handler {
 
     async fn copy_source(&self, input: &CopyObjectInput) -> Result<FoundObject, S3Error> {
         let source = &input.source;
-        let found = self.find_copied(source).await?;
+        let found = self.find_copy_source(source).await?;
         self.check_movable(&source.bucket, &found.bucket, &found.version)
             .await?;
         if input.tagging == TaggingDirective::Copy && !found.version.attributes.tags.is_empty() {
@@ -208,7 +211,7 @@ impl Handler {
             Some(group) => self.metadata.stage_copy(group, command).await,
             None => {
                 let stream_position = self.position_among_streams(&command.bucket, &command.key);
-                Arrival::overtake(
+                Arrival::commit_unstreamed(
                     stream_position,
                     self.metadata.copy_object(command),
                     may_have_committed,

@@ -23,7 +23,7 @@ use super::write::Unpublished;
 const CONTENT: &[u8] = b"A gateway wrote this to check that the drives work.";
 const LEN: u64 = CONTENT.len() as u64;
 /// Timeout of the deletion, which a process waits for at shutdown.
-const DELETE_LIMIT: Duration = Duration::from_secs(3);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_LEFTOVERS: usize = 32;
 
 /// A probe of the drives of one region.
@@ -127,7 +127,7 @@ impl DataProbe {
     async fn delete(&self, written: Vec<(DriveId, FragmentId)>) {
         let mut all = written.clone();
         all.append(&mut self.leftovers.lock());
-        let deletion = tokio::time::timeout(DELETE_LIMIT, self.blobs.delete(all.clone())).await;
+        let deletion = tokio::time::timeout(DELETE_TIMEOUT, self.blobs.delete(all.clone())).await;
         let deleted = deletion.unwrap_or_default().gone;
         all.retain(|it| written.contains(it) || !deleted.contains(it));
         all.truncate(MAX_LEFTOVERS);

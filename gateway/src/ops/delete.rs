@@ -127,7 +127,7 @@ impl Handler {
                     Err(MetadataError::NoSuchKey) => !object.condition.needs_object(),
                     other => may_have_committed(other),
                 };
-                Arrival::overtake(
+                Arrival::commit_unstreamed(
                     stream_position,
                     self.metadata.delete_object(command),
                     has_effect,

@@ -285,9 +285,9 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
         ),
         PutError::TooFewDrives(few) => {
             let message = if few.full > 0 {
-                store_is_full(few.full)
+                store_full_message(few.full)
             } else if few.eligible >= few.needed {
-                unprotected(few.layout, few.protect)
+                unprotected_message(few.layout, few.protect)
             } else {
                 format!(
                     "Not enough drives{}: a write with layout {} needs {}, and {} are available.",
@@ -306,9 +306,9 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
             let reasons = lost.reasons.iter();
             let full = reasons.filter(|it| it.reason.contains(Drive::FULL)).count();
             let message = if full > 0 && lost.durable + full >= lost.needed {
-                store_is_full(full)
+                store_full_message(full)
             } else if lost.durable >= lost.needed {
-                unprotected(lost.layout, lost.protect)
+                unprotected_message(lost.layout, lost.protect)
             } else {
                 format!(
                     "Drives failed during the write: layout {} needs {} fragments, and {} were written. Please retry.",
@@ -323,7 +323,7 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
     }
 }
 
-fn store_is_full(drives: usize) -> String {
+fn store_full_message(drives: usize) -> String {
     format!(
         "The store is full: {drives} drives have no space or no inodes for this object. Deleting objects frees space \
          within minutes, unless a metadata backup retains it: see `holdfast admin metadata backups list`."
@@ -332,7 +332,7 @@ fn store_is_full(drives: usize) -> String {
 
 /// Returns the message for a write that has enough drives, but too many of them in one node or
 /// zone.
-fn unprotected(layout: Layout, protect: FailureDomain) -> String {
+fn unprotected_message(layout: Layout, protect: FailureDomain) -> String {
     let domain = match protect {
         FailureDomain::Drive => "drive",
         FailureDomain::Node => "node",

@@ -39,14 +39,14 @@ use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 
 use self::arrivals::Arrivals;
-pub(super) use self::maps::Maps;
-use self::upcoming::{Rest, Upcoming};
+pub(super) use self::maps::SliceMapCache;
+use self::upcoming::{RemainingSlices, SliceQueue};
 use super::Handler;
 use super::encryption::UnwrapKeyError;
 use super::error::{Target, corrupt, get_error, unavailable_in};
 use demand::CountedDownload;
 use verify::verify_whole_object;
-use version::{LOOKUPS, View, kept_changing};
+use version::{MAX_LOOKUPS, ReadResponse, kept_changing};
 
 /// Maximum length of the range whose slices one query loads. With parts of 5 MiB or more, that is
 /// at most about 50 rows. It limits the query before the first block, and those of [`Arrivals`]. A
@@ -58,7 +58,7 @@ impl Handler {
         &self,
         input: &GetObjectInput,
     ) -> Result<GetObjectOutput, S3Error> {
-        for _ in 0..LOOKUPS {
+        for _ in 0..MAX_LOOKUPS {
             let mut start = self.start_read();
             let (mut found, view) = self.prepare_read(input, first_byte(input.select)).await?;
             self.check_region(&found.bucket)?;
@@ -80,7 +80,7 @@ impl Handler {
                 } else {
                     body
                 };
-                let View { mut head, range } = view;
+                let ReadResponse { mut head, range } = view;
                 head.served_from = (self.blobs.region_count() > 1 && !found.version.is_at_source())
                     .then(|| region.to_string());
                 return Ok(GetObjectOutput { head, range, body });
@@ -173,8 +173,12 @@ impl Handler {
         reading.counted = counted;
         let rest = async {
             match &last_known {
-                Some(known) => self.rest_of_map(version, known, range.end).boxed().await,
-                None => Ok(Some(Rest::Own(Vec::new()))),
+                Some(known) => {
+                    self.remaining_slices(version, known, range.end)
+                        .boxed()
+                        .await
+                }
+                None => Ok(Some(RemainingSlices::Own(Vec::new()))),
             }
         };
         let (first, rest) = tokio::join!(reading.next(), rest);
@@ -217,19 +221,19 @@ impl Handler {
 
     /// Loads the slices after `known`, up to byte `end`. Returns `None` if the version no longer
     /// exists.
-    async fn rest_of_map(
+    async fn remaining_slices(
         &self,
         version: &Version,
         known: &LocatedSlice,
         end: u64,
-    ) -> Result<Option<Rest>, Failure> {
+    ) -> Result<Option<RemainingSlices>, Failure> {
         let range = known.start + known.len..end;
         if range.end - range.start > SLICE_QUERY_BYTES {
             match self.maps.get(self, version, known).await {
                 // The shared map covers the whole version, and fails if any slice is lost. That
                 // slice may be outside the range, so query the range alone.
                 Err(Failure::Metadata(MetadataError::Lost | MetadataError::Corrupt(_))) => {}
-                map => return Ok(map?.map(|map| Rest::Shared(map, range))),
+                map => return Ok(map?.map(|map| RemainingSlices::Shared(map, range))),
             }
         }
         let slices = self.metadata.slices(version.uid, range.clone()).await?;
@@ -237,7 +241,7 @@ impl Handler {
         let is_complete = slices
             .last()
             .is_some_and(|it| it.start + it.len >= range.end);
-        Ok(is_complete.then_some(Rest::Own(slices)))
+        Ok(is_complete.then_some(RemainingSlices::Own(slices)))
     }
 }
 
@@ -269,7 +273,7 @@ struct ReadState {
     gateway: Handler,
     version: uuid::Uuid,
     customer_key: Option<CustomerKey>,
-    slices: Upcoming,
+    slices: SliceQueue,
     current: Option<CurrentSlice>,
     arrivals: Arrivals,
     counted: Option<CountedDownload>,
@@ -326,7 +330,7 @@ impl ReadState {
             gateway,
             version: version.uid,
             customer_key: key.cloned(),
-            slices: Upcoming::new(slices),
+            slices: SliceQueue::new(slices),
             current: None,
             arrivals: Arrivals::after(range.start),
             counted: None,

@@ -81,7 +81,7 @@ pub struct GatewayState {
     tasks: TaskTracker,
     import_source: Option<Arc<dyn import::ImportSource>>,
     batch_memory: Arc<get::many::BatchMemory>,
-    maps: Arc<get::Maps>,
+    maps: Arc<get::SliceMapCache>,
     stream_slots: put::streamed::StreamSlots,
     read_counter: Arc<get::demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,

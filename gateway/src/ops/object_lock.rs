@@ -21,7 +21,7 @@ use holdfast_s3::parse::has_digest;
 
 use super::Handler;
 use super::error::{Target, corrupt, no_object_lock};
-use super::get::version::{LOOKUPS, kept_changing};
+use super::get::version::{MAX_LOOKUPS, kept_changing};
 
 /// The operation that uploads the data of a locked object. It selects AWS's error message.
 #[derive(Debug, Clone, Copy)]
@@ -96,7 +96,7 @@ impl Handler {
         change: LockChange,
     ) -> Result<(), S3Error> {
         let target = Target::object(&object.bucket, &object.key, object.version_id.as_ref());
-        for _ in 0..LOOKUPS {
+        for _ in 0..MAX_LOOKUPS {
             let version = self.find_lockable(object).await?;
             match self.put_lock(object, version, change).await {
                 Ok(()) => return Ok(()),

@@ -26,7 +26,7 @@ use super::convert;
 use super::error::Target;
 use super::handler::WriteMode;
 use super::object_lock::UploadKind;
-use super::write::Written;
+use super::write::WrittenBody;
 use super::write::quota::WriteTarget;
 use crate::pipeline::Arrival;
 
@@ -86,7 +86,7 @@ impl Handler {
         self.check_quota(bucket, body.len, write_target, target)
             .await?;
 
-        let Written {
+        let WrittenBody {
             op,
             blob,
             digests,
@@ -139,7 +139,7 @@ impl Handler {
         match &self.mode {
             WriteMode::Direct => {
                 let stream_position = self.position_among_streams(&put.bucket, &put.key);
-                Arrival::overtake(
+                Arrival::commit_unstreamed(
                     stream_position,
                     self.metadata.put_object(put),
                     may_have_committed,

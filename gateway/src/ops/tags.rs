@@ -18,7 +18,7 @@ use holdfast_s3::op::{
 use super::Handler;
 use super::convert;
 use super::error::{Target, corrupt};
-use super::get::version::{LOOKUPS, kept_changing};
+use super::get::version::{MAX_LOOKUPS, kept_changing};
 
 /// Name of the bucket setting that holds the tags as a JSON object.
 const SETTING: &str = "tags";
@@ -55,7 +55,7 @@ impl Handler {
     ) -> Result<ObjectTaggingOutput, S3Error> {
         let PutObjectTaggingInput { object, tags } = input;
         let target = Target::object(&object.bucket, &object.key, object.version_id.as_ref());
-        for _ in 0..LOOKUPS {
+        for _ in 0..MAX_LOOKUPS {
             let found = self
                 .find(&object.bucket, &object.key, object.version_id.as_ref())
                 .await?;

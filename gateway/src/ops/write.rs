@@ -38,7 +38,7 @@ use crate::metrics::PutFailure;
 use crate::outcomes::RegionFailed;
 
 /// A body that is durable but not yet published.
-pub(super) struct Written {
+pub(super) struct WrittenBody {
     /// The id of the operation that publishes the body.
     pub(super) op: OpId,
     /// The blob, or `None` for an empty body.
@@ -109,7 +109,7 @@ impl Handler {
         plan: &WritePlan,
         body: ObjectBody,
         chosen: &ChosenEncryption,
-    ) -> Result<Written, S3Error> {
+    ) -> Result<WrittenBody, S3Error> {
         let written = match self.wait_for_metadata().await {
             Ok(()) => self.write_body(plan, body, chosen).await,
             Err(error) => Err((PutFailure::Metadata, error)),
@@ -141,7 +141,7 @@ impl Handler {
         plan: &WritePlan,
         body: ObjectBody,
         chosen: &ChosenEncryption,
-    ) -> Result<Written, (PutFailure, S3Error)> {
+    ) -> Result<WrittenBody, (PutFailure, S3Error)> {
         let ObjectBody {
             len,
             stream,
@@ -194,7 +194,7 @@ impl Handler {
             Some(digests) if digests.object_len == 0 => {
                 // The blob contains only padding.
                 self.discard(unpublished);
-                Ok(Written {
+                Ok(WrittenBody {
                     op: OpId::generate(),
                     blob: None,
                     digests,
@@ -202,7 +202,7 @@ impl Handler {
                     unpublished: None,
                 })
             }
-            Some(digests) => Ok(Written {
+            Some(digests) => Ok(WrittenBody {
                 op,
                 blob,
                 prefix_len: (digests.object_len < len).then_some(digests.object_len),

@@ -4,7 +4,7 @@
 //! The cached context may be outdated. The operation's first database statement therefore also
 //! checks that the context is still current. If a response is ready without any statement, this
 //! module makes that check before sending the response. A request with a stale context is run again
-//! on a fresh one. Operations that [`Caching::of`] does not list always load a fresh context. See
+//! on a fresh one. Operations that [`CachePolicy::of`] does not list always load a fresh context. See
 //! `docs/internals/adr/0016-cached-request-contexts.md`.
 //!
 //! Requests are also refused here during a *hold*, a period in which the database may lack
@@ -54,13 +54,13 @@ impl Default for BodyBufferBudget {
 
 /// How an operation uses the cache.
 #[derive(Clone, Copy)]
-struct Caching {
+struct CachePolicy {
     usage: CacheUse,
     /// Whether the operation reads its body before it sends its first statement.
     reads_body_first: bool,
 }
 
-impl Caching {
+impl CachePolicy {
     const fn of(kind: OperationKind) -> Option<Self> {
         let (usage, reads_body_first) = match kind {
             OperationKind::GetObject
@@ -237,7 +237,7 @@ impl Pipeline {
 
     /// Prepares a run on a cached context. Returns `None` if the request must load a fresh one.
     fn attempt(&self, kind: OperationKind, body_len: Option<u64>) -> Option<Box<Attempt<'_>>> {
-        let (store, caching) = (self.local_store.as_ref()?, Caching::of(kind)?);
+        let (store, caching) = (self.local_store.as_ref()?, CachePolicy::of(kind)?);
         let metadata = store.leader().with_cached_contexts(caching.usage)?;
         let copy_len = if caching.reads_body_first {
             u32::try_from(body_len?)

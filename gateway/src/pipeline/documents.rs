@@ -34,7 +34,7 @@ const STORED_RULES_BYTES: u64 = 4 << 20;
 /// Maximum size of a response that may wait for memory without a prior reservation. A page of parts
 /// fits.
 const MAX_WAITING_BYTES: u64 = 384 << 10;
-const FREE_BYTES: u64 = FEW_KEYS as u64 * BYTES_PER_ENTRY;
+const UNCHARGED_BYTES: u64 = FEW_KEYS as u64 * BYTES_PER_ENTRY;
 
 /// The memory reservation of one request.
 pub(super) struct DocumentMemory<'b> {
@@ -71,7 +71,7 @@ impl<'b> DocumentMemory<'b> {
             .identity()
             .map_or(Caller::UNNAMED, |_| request.caller());
         let (sharer, mut share) = (caller.into(), None);
-        if bytes > FREE_BYTES {
+        if bytes > UNCHARGED_BYTES {
             share = Some(
                 Box::pin(budget.acquire(bytes, sharer))
                     .await
@@ -95,7 +95,7 @@ impl<'b> DocumentMemory<'b> {
     ) -> Result<Response<ResponseBody>, S3Error> {
         let is_document = !matches!(kind, OperationKind::GetObject | OperationKind::GetObjects);
         let len = response.body().size_hint().exact();
-        let Some(len) = len.filter(|len| is_document && *len > FREE_BYTES) else {
+        let Some(len) = len.filter(|len| is_document && *len > UNCHARGED_BYTES) else {
             return Ok(response);
         };
         let share = match self.share {
@@ -113,7 +113,7 @@ impl<'b> DocumentMemory<'b> {
         share.resize(len);
         let (head, body) = response.into_parts();
         let document = Box::pin(body.collect()).await?.to_bytes();
-        let charged = Bytes::from_owner(Charged {
+        let charged = Bytes::from_owner(ChargedDocument {
             document,
             _share: share,
         });
@@ -123,12 +123,12 @@ impl<'b> DocumentMemory<'b> {
 
 /// A document with its memory reservation. The connection may still hold the bytes after the
 /// response body has ended.
-struct Charged {
+struct ChargedDocument {
     document: Bytes,
     _share: Share,
 }
 
-impl AsRef<[u8]> for Charged {
+impl AsRef<[u8]> for ChargedDocument {
     fn as_ref(&self) -> &[u8] {
         &self.document
     }

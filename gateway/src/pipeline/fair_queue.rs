@@ -36,7 +36,7 @@ const FEW_REQUESTS: usize = 4;
 pub(super) const FEW_KEYS: usize = 16;
 /// Limit on concurrent listings, and on concurrent batch deletes, of a sole caller. It leaves
 /// SQLite some free readers and queue space.
-const BULK_WHEN_ALONE: u32 = 12;
+const SOLE_CALLER_LIMIT: u32 = 12;
 /// Limit on a caller's concurrent writes per core while others are active. It fills the group
 /// commits without making them slow.
 const WRITES_PER_CORE: u32 = 6;
@@ -134,8 +134,8 @@ impl FairQueue {
 
     /// Waits until the request may start.
     pub(super) async fn take(&self, caller: Caller, work: Work, now_ms: u64) -> QueuePermit {
-        let is_alone = self.is_alone(caller, now_ms);
-        if is_alone && matches!(work, Work::Read | Work::Write) {
+        let is_sole_caller = self.is_sole_caller(caller, now_ms);
+        if is_sole_caller && matches!(work, Work::Read | Work::Write) {
             return QueuePermit::default();
         }
         let permits = || Arc::new(Semaphore::new(PERMITS as usize));
@@ -149,11 +149,13 @@ impl FairQueue {
         let limited = match work {
             Work::Write if has_backlog => Some((&queues.writes, WRITES_PER_CORE * self.cores)),
             Work::Read | Work::Write => None,
-            Work::Listing if is_alone => Some((&queues.listings, BULK_WHEN_ALONE.max(self.cores))),
+            Work::Listing if is_sole_caller => {
+                Some((&queues.listings, SOLE_CALLER_LIMIT.max(self.cores)))
+            }
             // A listing blocks a runtime thread for milliseconds, so leave one thread for other
             // callers.
             Work::Listing => Some((&queues.listings, self.cores.max(2) - 1)),
-            Work::BatchDelete if is_alone => Some((&queues.deletes, BULK_WHEN_ALONE)),
+            Work::BatchDelete if is_sole_caller => Some((&queues.deletes, SOLE_CALLER_LIMIT)),
             // One batch is being committed while the next is prepared.
             Work::BatchDelete => Some((&queues.deletes, 2)),
         };
@@ -168,22 +170,22 @@ impl FairQueue {
             // Yield, so that the runtime polls its sockets. It does that by itself only after a few
             // dozen tasks have run, and each listing runs for milliseconds.
             tokio::task::yield_now().await;
-        } else if has_backlog && !is_alone {
+        } else if has_backlog && !is_sole_caller {
             // Let only a few of the caller's requests start at a time, and put each behind the
             // tasks that are already runnable. The caller's requests then start only as fast as the
             // runtime processes them.
             let _start = queues.starts.acquire().await;
-            go_to_end_of_run_queue().await;
+            yield_to_back().await;
         }
         QueuePermit {
             _queues: Some(queues),
-            has_time_slice: permit.is_some() && !is_alone && work != Work::BatchDelete,
+            has_time_slice: permit.is_some() && !is_sole_caller && work != Work::BatchDelete,
             permit,
         }
     }
 
     /// Records the request, and returns whether all recent requests came from this caller.
-    fn is_alone(&self, caller: Caller, now_ms: u64) -> bool {
+    fn is_sole_caller(&self, caller: Caller, now_ms: u64) -> bool {
         let last = self.last_caller.load(Ordering::Relaxed);
         if last != caller.0 {
             self.last_caller.store(caller.0, Ordering::Relaxed);
@@ -198,7 +200,7 @@ impl FairQueue {
 
 /// Yields to the runnable tasks. Unlike `yield_now`, this does not wait until the runtime is idle,
 /// which long transfers could prevent.
-async fn go_to_end_of_run_queue() {
+async fn yield_to_back() {
     let mut has_yielded = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {

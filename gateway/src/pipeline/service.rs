@@ -46,12 +46,12 @@ macro_rules! declare {
                     $($body: ObjectBody,)?
                 ) -> Result<($(op::$output)?), S3Error> {
                     let _ = (context, $(&$body)?);
-                    Err(self.lacks(Operation::$name(input)))
+                    Err(self.unimplemented_error(Operation::$name(input)))
                 }
             )*
 
             /// Returns the error for an operation that the store does not implement.
-            fn lacks(&self, operation: Operation) -> S3Error {
+            fn unimplemented_error(&self, operation: Operation) -> S3Error {
                 S3Error::not_implemented("The requested operation is not implemented")
                     .with("Operation", operation.kind().name())
             }

@@ -77,7 +77,7 @@ pub(crate) struct Arrival {
 struct KeyOrder {
     /// Held while a write of the key is committed. A streamed upload takes it exclusively, and
     /// other writes share it.
-    storing: RwLock<()>,
+    commit_lock: RwLock<()>,
     /// The start time of the latest write that was, or may have been, stored.
     last_stored: Mutex<Option<Instant>>,
     /// When a success was last reported. An upload that arrives later counts as having begun after
@@ -193,7 +193,7 @@ impl Arrivals {
         let mut keys = self.keys.lock();
         let order = keys.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let order = Arc::new(KeyOrder {
-                storing: RwLock::default(),
+                commit_lock: RwLock::default(),
                 last_stored: Mutex::default(),
                 last_acknowledged: Mutex::default(),
                 key: key.clone(),
@@ -225,7 +225,7 @@ impl Arrival {
         &self,
         store: impl Future<Output = Result<T, S3Error>>,
     ) -> Result<T, S3Error> {
-        let _exclusive = self.order.storing.write().await;
+        let _exclusive = self.order.commit_lock.write().await;
         if *self.order.last_stored.lock() > Some(self.began) {
             let message =
                 "A write of this key that began later has been stored, so this upload was not.";
@@ -240,13 +240,13 @@ impl Arrival {
 
     /// Runs the commit of a write that is not streamed. If `has_effect` returns true, no earlier
     /// upload of the key is stored afterwards.
-    pub(crate) async fn overtake<T>(
+    pub(crate) async fn commit_unstreamed<T>(
         arrival: Option<Self>,
         commit: impl Future<Output = T>,
         has_effect: impl FnOnce(&T) -> bool,
     ) -> T {
         let _shared = match &arrival {
-            Some(arrival) => Some(arrival.order.storing.read().await),
+            Some(arrival) => Some(arrival.order.commit_lock.read().await),
             None => None,
         };
         let outcome = commit.await;
@@ -297,9 +297,9 @@ mod tests {
     use super::*;
 
     async fn store(arrival: &Arrival, error: Option<ErrorCode>) -> Option<ErrorCode> {
-        let storing = async { error.map_or(Ok(()), |code| Err(S3Error::new(code))) };
+        let commit_lock = async { error.map_or(Ok(()), |code| Err(S3Error::new(code))) };
         arrival
-            .store_in_order(storing)
+            .store_in_order(commit_lock)
             .await
             .err()
             .map(|it| it.code())

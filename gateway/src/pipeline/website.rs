@@ -165,7 +165,7 @@ impl Site<'_> {
             return;
         };
         match stored_cors_rules(bucket) {
-            Ok(Some(rules)) => cors::let_read(response, &rules, method, &origin),
+            Ok(Some(rules)) => cors::add_rule_headers(response, &rules, method, &origin),
             Ok(None) => {}
             Err(error) => tracing::info!(%error, "cross-origin rules could not be read"),
         }

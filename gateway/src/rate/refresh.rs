@@ -17,7 +17,7 @@ pub struct RateLimitReloader {
     metadata: Metadata,
     limits: RateLimits,
     /// Held from the query until the update, so that an older result never replaces a newer one.
-    reading: Mutex<()>,
+    reload_lock: Mutex<()>,
 }
 
 impl RateLimitReloader {
@@ -26,7 +26,7 @@ impl RateLimitReloader {
         Self {
             metadata,
             limits: RateLimits::default(),
-            reading: Mutex::new(()),
+            reload_lock: Mutex::new(()),
         }
     }
 
@@ -41,7 +41,7 @@ impl RateLimitReloader {
     /// The errors of [`Metadata::all_rate_limits`]. The previous limits then stay in effect.
     #[boxed]
     pub async fn read(&self) -> Result<(), MetadataError> {
-        let _reading = self.reading.lock().await;
+        let _reading = self.reload_lock.lock().await;
         let all = self.metadata.all_rate_limits().await?;
         self.limits.set_all(all, Instant::now());
         Ok(())

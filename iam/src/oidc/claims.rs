@@ -16,7 +16,7 @@ const MAX_SUBJECT_LEN: usize = 255;
 const MAX_DEPTH: usize = 16;
 /// Claims that are trusted only if `NAME_verified` confirms them, because many providers let users
 /// enter any value. A client can also withhold them by its choice of scopes.
-const SELF_DECLARED: [&str; 2] = ["email", "phone_number"];
+const USER_EDITABLE_CLAIMS: [&str; 2] = ["email", "phone_number"];
 const GROUPS: &str = "groups";
 /// The claim for session tags: an object with `principal_tags` and `transitive_tag_keys`.
 pub(crate) const TAGS_CLAIM: &str = "https://aws.amazon.com/tags";
@@ -56,7 +56,7 @@ impl Claims {
             payload.get("azp").and_then(Value::as_str),
             audiences,
         )?;
-        let mut all = trusted(provider, payload);
+        let mut all = split_trusted(provider, payload);
         // As on AWS, `oaud` is the token's original `aud`, and `aud` includes the client that the
         // token was accepted for.
         let client = Some(Value::from(audience)).filter(|it| !listed.contains(it));
@@ -81,7 +81,7 @@ impl Claims {
         // Take session tags only from the token. The client could suppress tags from the userinfo
         // endpoint, by sending an invalid access token.
         response.retain(|name, _| !name.starts_with(TAGS_CLAIM));
-        let (own, more) = (&mut self.all, trusted(provider, response));
+        let (own, more) = (&mut self.all, split_trusted(provider, response));
         for (name, value) in more.known {
             own.known.entry(name).or_insert(value);
         }
@@ -124,7 +124,7 @@ fn accepted_audience<'a>(
 
 /// Splits a token's claims into the trusted ones (`known`) and the names of those whose value is
 /// unknown: unverified, too deeply nested, or not included in the token.
-fn trusted(provider: &OidcProvider, mut known: Map<String, Value>) -> TokenClaims {
+fn split_trusted(provider: &OidcProvider, mut known: Map<String, Value>) -> TokenClaims {
     let is_true = |value: Option<&Value>| value.is_some_and(|it| *it == true || *it == "true");
     // Claims that must be fetched elsewhere (OpenID Connect Core, 5.6.2). Their sources can hold access tokens.
     known.remove("_claim_sources");
@@ -134,7 +134,7 @@ fn trusted(provider: &OidcProvider, mut known: Map<String, Value>) -> TokenClaim
     if is_true(known.get("hasgroups")) {
         unknown.push(GROUPS.to_owned());
     }
-    for name in SELF_DECLARED {
+    for name in USER_EDITABLE_CLAIMS {
         if known.contains_key(name) && is_true(known.get(&format!("{name}_verified"))) {
             known.retain(|own, _| own == name || !own.eq_ignore_ascii_case(name));
         } else {
@@ -167,15 +167,18 @@ fn depth(value: &Value) -> usize {
 /// Returns the issuer that a token names, without verifying anything.
 pub(crate) fn claimed_issuer(token: &str) -> Result<String, OidcError> {
     #[derive(Deserialize)]
-    struct Issued {
+    struct IssuerClaim {
         iss: String,
     }
     let claims = (token.len() <= MAX_TOKEN_LEN)
         .then(|| jsonwebtoken::dangerous::insecure_decode_claims(token).ok());
-    claims.flatten().map(|it: Issued| it.iss).ok_or_else(|| {
-        OidcError::Invalid(
-            "The token is not a JSON Web Token of at most 20,000 bytes with the claim iss."
-                .to_owned(),
-        )
-    })
+    claims
+        .flatten()
+        .map(|it: IssuerClaim| it.iss)
+        .ok_or_else(|| {
+            OidcError::Invalid(
+                "The token is not a JSON Web Token of at most 20,000 bytes with the claim iss."
+                    .to_owned(),
+            )
+        })
 }

@@ -29,7 +29,7 @@ const MAX_USERINFO_LEN: usize = 64 << 10;
 /// A provider's configuration and signing keys.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Discovered {
+pub(super) struct ProviderMetadata {
     issuer: String,
     jwks_uri: String,
     pub(super) userinfo_endpoint: Option<String>,
@@ -74,10 +74,10 @@ pub(crate) fn check_url(text: &str) -> Result<HttpUrl, AddressError> {
 }
 
 impl Client<'_> {
-    pub(super) async fn discover(&self) -> Result<Discovered, OidcError> {
+    pub(super) async fn discover(&self) -> Result<ProviderMetadata, OidcError> {
         let settings = &self.provider.settings;
         let issuer = settings.issuer.trim_end_matches('/');
-        let mut found = Discovered::default();
+        let mut found = ProviderMetadata::default();
         if settings.keys_url.is_none() || settings.console_client.is_some() || settings.userinfo {
             found = self
                 .get(&format!("{issuer}/.well-known/openid-configuration"))

@@ -23,10 +23,10 @@ use super::client::Client;
 use super::{Issuers, OidcError, REFRESH_AFTER, check_url};
 
 /// How often the background task checks whether a test is due.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum interval between the retests of a failing provider. A gateway also waits this long after
 /// its start before it tests all providers, because a provider may be starting at the same time.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_RETEST_INTERVAL: Duration = Duration::from_secs(60);
 const CONCURRENT_TESTS: usize = 16;
 /// Maximum number of failures that a process reports. This limits the size of its heartbeats.
 const MAX_REPORTED: usize = 20;
@@ -67,11 +67,11 @@ impl Failures {
     }
 
     /// Returns whether the failing providers should be tested again. The interval is a quarter of
-    /// the age of the newest failure, up to `LONGEST_PAUSE`. So a brief outage is cleared quickly,
+    /// the age of the newest failure, up to `MAX_RETEST_INTERVAL`. So a brief outage is cleared quickly,
     /// and a long one causes few requests.
     fn is_retry_due(&self, last_test: Instant) -> bool {
         let age = self.lock().values().map(|it| it.0.elapsed()).min();
-        age.is_some_and(|age| last_test.elapsed() >= LONGEST_PAUSE.min(age / 4))
+        age.is_some_and(|age| last_test.elapsed() >= MAX_RETEST_INTERVAL.min(age / 4))
     }
 }
 
@@ -103,13 +103,14 @@ impl Issuers {
     /// returns.
     #[boxed]
     pub async fn watch(self: Arc<Self>, metadata: Metadata) {
-        let (mut last_test, mut next_round) = (Instant::now(), Instant::now() + LONGEST_PAUSE);
+        let (mut last_test, mut next_round) =
+            (Instant::now(), Instant::now() + MAX_RETEST_INTERVAL);
         loop {
-            sleep(SHORTEST_PAUSE).await;
+            sleep(CHECK_INTERVAL).await;
             if self.watched == Watched::RecentlySet {
                 self.failures
                     .lock()
-                    .retain(|_, it| it.0.elapsed() < REFRESH_AFTER + LONGEST_PAUSE);
+                    .retain(|_, it| it.0.elapsed() < REFRESH_AFTER + MAX_RETEST_INTERVAL);
             }
             let tests_all = self.watched == Watched::All && Instant::now() >= next_round;
             if !tests_all && !self.failures.is_retry_due(last_test) {

@@ -23,13 +23,13 @@ use tokio::time::{Instant, sleep_until};
 pub use self::claims::Claims;
 pub(crate) use self::claims::{TAGS_CLAIM, claimed_issuer, groups_claim};
 pub(crate) use self::client::check_url;
-use self::client::{Client, Discovered};
+use self::client::{Client, ProviderMetadata};
 pub use self::code_flow::{Authorization, AuthorizationCode};
 use self::health::Failures;
 pub use self::health::Watched;
 
 const REFRESH_AFTER: Duration = Duration::from_secs(300);
-const USABLE_FOR: Duration = Duration::from_secs(3600 + 300);
+const MAX_CACHE_AGE: Duration = Duration::from_secs(3600 + 300);
 /// Minimum interval between key fetches, because anyone can trigger a fetch with a forged token.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a failed fetch is retried, while the cached keys are still usable.
@@ -65,13 +65,13 @@ pub struct Issuers {
 /// began.
 #[derive(Debug, Default)]
 struct Slot {
-    found: Mutex<Option<(Instant, Arc<Discovered>)>>,
+    found: Mutex<Option<(Instant, Arc<ProviderMetadata>)>>,
     /// When the last fetch began, and its error if it failed. The lock is held during a fetch.
     attempt: tokio::sync::Mutex<Option<(Instant, Option<OidcError>)>>,
 }
 
 impl Slot {
-    fn younger_than(&self, age: Duration) -> Option<Arc<Discovered>> {
+    fn younger_than(&self, age: Duration) -> Option<Arc<ProviderMetadata>> {
         self.found
             .lock()
             .as_ref()
@@ -81,11 +81,11 @@ impl Slot {
 
     /// Returns the result of a fetch that began after this call. Concurrent callers share one
     /// fetch.
-    async fn fetch(&self, client: &Client<'_>) -> Result<Arc<Discovered>, OidcError> {
+    async fn fetch(&self, client: &Client<'_>) -> Result<Arc<ProviderMetadata>, OidcError> {
         let called = Instant::now();
         let mut attempt = self.attempt.lock().await;
         if let Some((began, error)) = &*attempt {
-            match (*began >= called, error, self.younger_than(USABLE_FOR)) {
+            match (*began >= called, error, self.younger_than(MAX_CACHE_AGE)) {
                 (true, Some(error), _) => return Err(error.clone()),
                 (true, None, Some(found)) => return Ok(found),
                 _ => sleep_until(*began + MIN_FETCH_INTERVAL).await,
@@ -106,11 +106,11 @@ impl Slot {
         Ok(found)
     }
 
-    async fn current(&self, client: &Client<'_>) -> Result<Arc<Discovered>, OidcError> {
+    async fn current(&self, client: &Client<'_>) -> Result<Arc<ProviderMetadata>, OidcError> {
         if let Some(fresh) = self.younger_than(REFRESH_AFTER) {
             return Ok(fresh);
         }
-        let Some(stale) = self.younger_than(USABLE_FOR) else {
+        let Some(stale) = self.younger_than(MAX_CACHE_AGE) else {
             return self.fetch(client).await;
         };
         let last = self.attempt.try_lock().map(|it| it.as_ref().map(|it| it.0));
@@ -143,7 +143,7 @@ impl Issuers {
         audiences: &[String],
     ) -> Result<Claims, OidcError> {
         let (slot, client) = (self.slot(provider), self.client(provider));
-        let verify = |found: Arc<Discovered>| {
+        let verify = |found: Arc<ProviderMetadata>| {
             let payload = signatures::verify(token, &found.keys, &provider.settings.issuer)?;
             payload
                 .map(|it| Claims::new(provider, it, audiences))

@@ -47,19 +47,19 @@ pub(super) const OPENS_OBJECT: [&str; 6] = [
 ];
 
 /// The request's condition keys, with the base's tags in place of the fork's.
-struct InBase<'a> {
+struct BaseConditions<'a> {
     base: &'a BaseBucket,
     request: &'a dyn Conditions,
 }
 
-impl Conditions for InBase<'_> {
+impl Conditions for BaseConditions<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
         Lookup::bucket_tag(&self.base.tags, key).unwrap_or_else(|| self.request.get(key))
     }
 }
 
 /// The condition keys of a read of any object or prefix.
-struct AnyRead<'a>(InBase<'a>);
+struct AnyRead<'a>(BaseConditions<'a>);
 
 impl Conditions for AnyRead<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
@@ -136,7 +136,7 @@ impl<'a> Evaluation<'a> {
 
     /// Finds a Deny on reading the base that the caller could escape by reading anonymously.
     fn caller_specific_read_deny(&self, base: &'a BaseBucket) -> Option<Reason<'a>> {
-        let request = AnyRead(InBase {
+        let request = AnyRead(BaseConditions {
             base,
             request: self.search.context.request,
         });
@@ -164,7 +164,7 @@ impl<'a> Evaluation<'a> {
 
     fn deny_in(&self, base: &'a BaseBucket, action: &str) -> Option<Reason<'a>> {
         let resource = self.search.resource_in(base);
-        let request = InBase {
+        let request = BaseConditions {
             base,
             request: self.search.context.request,
         };

@@ -7,7 +7,7 @@
 
 use crate::arn::IAM_PREFIX;
 use crate::conditions::Context;
-use crate::decision::{Cited, NearMiss, Reason};
+use crate::decision::{CitedStatement, NearMiss, Reason};
 use crate::policy::{Effect, Extent, Named, Statement, Truth};
 use crate::{AccessPolicy, AccountId, BaseBucket, Conditions, Lookup};
 
@@ -62,7 +62,7 @@ impl<'a> Search<'a> {
         all: impl IntoIterator<Item = NamedPolicy<'p>>,
     ) -> Option<Reason<'p>> {
         let mut undecided = None;
-        for (cited, truth) in self.relevant(all, Effect::Deny, Named::ByAccount) {
+        for (cited, truth) in self.relevant_statements(all, Effect::Deny, Named::ByAccount) {
             match truth {
                 Truth::Yes => return Some(Reason::Deny(cited)),
                 Truth::Unknown if self.extent == Extent::Prefix => {
@@ -80,8 +80,8 @@ impl<'a> Search<'a> {
     pub(super) fn caller_specific_deny<'p>(
         &self,
         all: impl IntoIterator<Item = NamedPolicy<'p>>,
-    ) -> Option<Cited<'p>> {
-        self.relevant(all, Effect::Deny, Named::ByAccount)
+    ) -> Option<CitedStatement<'p>> {
+        self.relevant_statements(all, Effect::Deny, Named::ByAccount)
             .find(|(cited, truth)| *truth != Truth::No && !cited.statement.applies_to_all_callers())
             .map(|(cited, _)| cited)
     }
@@ -94,7 +94,7 @@ impl<'a> Search<'a> {
         named: Named,
     ) -> Result<Reason<'a>, NearMiss<'a>> {
         let (mut undecided, mut missed) = (None, None);
-        for (cited, truth) in self.relevant(all, Effect::Allow, named) {
+        for (cited, truth) in self.relevant_statements(all, Effect::Allow, named) {
             match truth {
                 Truth::Yes => return Ok(Reason::Allow(cited)),
                 Truth::NeedsObject => undecided = Some(Reason::NeedsObject),
@@ -114,16 +114,16 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the statements about this sender, action and resource, each with whether it applies.
-    fn relevant<'p>(
+    fn relevant_statements<'p>(
         &self,
         all: impl IntoIterator<Item = NamedPolicy<'p>>,
         effect: Effect,
         named: Named,
-    ) -> impl Iterator<Item = (Cited<'p>, Truth)> {
+    ) -> impl Iterator<Item = (CitedStatement<'p>, Truth)> {
         let statements = all.into_iter().flat_map(move |(source, policy)| {
             policy
                 .with_effect(effect)
-                .map(move |(index, statement)| Cited {
+                .map(move |(index, statement)| CitedStatement {
                     source,
                     policy,
                     index,

@@ -204,7 +204,7 @@ impl<'a> Checker<'a> {
         self.check_principals();
         self.check_resources();
         self.check_conditions();
-        if let Some(cause) = trust::other_owners(self.statement, trust::may_be_configured) {
+        if let Some(cause) = trust::wildcard_owner_error(self.statement, trust::may_be_configured) {
             self.warn("Condition", Impact::Unprotected, &cause);
         }
     }
@@ -231,7 +231,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns the impact of an element that matches nothing.
-    fn unmatched(&self, is_negated: bool) -> Impact {
+    fn unmatched_impact(&self, is_negated: bool) -> Impact {
         match self.statement.effect.restricts(is_negated) {
             true => Impact::Unprotected,
             false => Impact::Harmless,
@@ -242,7 +242,7 @@ impl<'a> Checker<'a> {
     fn invalid(&self, is_negated: bool) -> Impact {
         match self.statement.effect {
             Effect::Deny => Impact::Invalid,
-            Effect::Allow => self.unmatched(is_negated),
+            Effect::Allow => self.unmatched_impact(is_negated),
         }
     }
 
@@ -266,12 +266,12 @@ impl<'a> Checker<'a> {
         let mut unused = Vec::new();
         for action in &actions.patterns {
             let text = action.text();
-            if matched(action, &USED_ACTIONS).next().is_some()
+            if matched_actions(action, &USED_ACTIONS).next().is_some()
                 || crate::minio_habits::has_refused_action(text)
             {
                 continue;
             }
-            if matched(action, &UNUSED_ACTIONS).next().is_some()
+            if matched_actions(action, &UNUSED_ACTIONS).next().is_some()
                 || names::belongs_to_aws_only_service(text)
             {
                 unused.push(text);
@@ -285,7 +285,10 @@ impl<'a> Checker<'a> {
             let has = |name: &str| unused.iter().any(|it| it.eq_ignore_ascii_case(name));
             let (impact, advice) =
                 if has("kms:Encrypt") && !self.actions.contains(&"kms:GenerateDataKey") {
-                    (self.unmatched(false), "writes need `kms:GenerateDataKey`")
+                    (
+                        self.unmatched_impact(false),
+                        "writes need `kms:GenerateDataKey`",
+                    )
                 } else {
                     (Impact::Harmless, "you can leave that out")
                 };
@@ -312,7 +315,7 @@ impl<'a> Checker<'a> {
         for entry in &principals.entries {
             let (impact, cause) = match (entry, malformed(entry)) {
                 (Entry::Other(text), _) if crate::former_names::is_former(text) => (
-                    self.unmatched(is_negated),
+                    self.unmatched_impact(is_negated),
                     format!("`{text}` was a user or role that was deleted or renamed; remove it"),
                 ),
                 (_, Some(text)) => (
@@ -323,7 +326,7 @@ impl<'a> Checker<'a> {
                 ),
                 (Entry::Other(text), _) => (
                     if text.starts_with("arn:") {
-                        self.unmatched(is_negated)
+                        self.unmatched_impact(is_negated)
                     } else {
                         Impact::Harmless
                     },
@@ -335,14 +338,14 @@ impl<'a> Checker<'a> {
                     if self.actions == [WEB_IDENTITY] =>
                 {
                     (
-                        self.unmatched(is_negated),
+                        self.unmatched_impact(is_negated),
                         format!(
                             "the caller of `{WEB_IDENTITY}` is no account, user or role; name its provider as `Federated`"
                         ),
                     )
                 }
                 (Entry::Provider(_, name), _) if !is_for_tokens => (
-                    self.unmatched(is_negated),
+                    self.unmatched_impact(is_negated),
                     format!(
                         "the provider `{name}` matches only for `sts:AssumeRoleWithWebIdentity`; name a role"
                     ),
@@ -351,7 +354,7 @@ impl<'a> Checker<'a> {
                     if self.is_claim(&format!("{name}:sub")) == Some(false) =>
                 {
                     (
-                        self.unmatched(is_negated),
+                        self.unmatched_impact(is_negated),
                         format!(
                             "the account has no provider `{name}`; correct the name, or add the provider"
                         ),
@@ -377,7 +380,7 @@ impl<'a> Checker<'a> {
             }
             _ => return,
         };
-        self.warn(element, self.unmatched(is_negated), &cause);
+        self.warn(element, self.unmatched_impact(is_negated), &cause);
     }
 
     /// Whether a key names a claim of one of the account's providers. Returns `None` if the
@@ -388,7 +391,10 @@ impl<'a> Checker<'a> {
     }
 }
 
-fn matched(pattern: &Pattern, actions: &[&'static str]) -> impl Iterator<Item = &'static str> {
+fn matched_actions(
+    pattern: &Pattern,
+    actions: &[&'static str],
+) -> impl Iterator<Item = &'static str> {
     actions
         .iter()
         .copied()

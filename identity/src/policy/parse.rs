@@ -10,7 +10,7 @@ use crate::limits::{
     BUCKET_POLICY_BYTES, IDENTITY_POLICY_CHARS, POLICY_TEXT_BYTES, POLICY_VARIABLES, policy_chars,
 };
 
-const TOP: &str = "policy";
+const ROOT_PLACE: &str = "policy";
 
 /// Returns the JSON of a policy. A policy is stored as it was sent, perhaps with a byte order mark.
 pub fn policy_json(text: &str) -> &str {
@@ -21,7 +21,7 @@ pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, P
     check_size(text, kind)?;
     let text = policy_json(text);
     let json = Json::parse(text)?;
-    let [version, id, statements] = json.fields(TOP, ["Version", "Id", "Statement"])?;
+    let [version, id, statements] = json.fields(ROOT_PLACE, ["Version", "Id", "Statement"])?;
     id.map(|id| id.text("Id")).transpose()?;
     let parser = Parser {
         kind,
@@ -30,7 +30,7 @@ pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, P
     let items = statements.map(Json::items).unwrap_or_default();
     if items.is_empty() {
         let cause = "`Statement` is missing or empty; give at least one statement";
-        return Err(PolicyError::malformed(TOP, cause));
+        return Err(PolicyError::malformed(ROOT_PLACE, cause));
     }
     let mut statements = (items.iter().enumerate())
         .map(|(index, item)| parser.statement(item, &format!("Statement[{index}]")))
@@ -68,7 +68,7 @@ fn check_limit(count: usize, limit: usize, unit: &str) -> Result<(), PolicyError
         return Ok(());
     }
     Err(PolicyError {
-        place: TOP.to_owned(),
+        place: ROOT_PLACE.to_owned(),
         cause: format!("the document has {count} {unit}, and the limit is {limit}; shorten it"),
         kind: PolicyErrorKind::TooLarge,
     })

@@ -31,7 +31,9 @@ impl AccessPolicy {
     ) -> Result<(), PolicyError> {
         check(&self.statements, &is_configured)?;
         let mut statements = self.statements.iter().enumerate();
-        match statements.find_map(|(index, it)| Some((index, other_owners(it, &is_configured)?))) {
+        match statements
+            .find_map(|(index, it)| Some((index, wildcard_owner_error(it, &is_configured)?)))
+        {
             Some((index, cause)) => Err(PolicyError::malformed(
                 &format!("Statement[{index}].Condition"),
                 cause,
@@ -53,14 +55,14 @@ pub(super) fn may_be_configured(_provider: &str, claim: &str) -> bool {
 /// Returns an error message if a statement restricts its subjects only by patterns with a wildcard
 /// in the repository's owner. The parser accepts such a statement, so that a stored policy keeps
 /// working.
-pub(super) fn other_owners(
+pub(super) fn wildcard_owner_error(
     statement: &Statement,
     is_configured: impl Fn(&str, &str) -> bool,
 ) -> Option<String> {
     let mut providers = statement.principals.iter().flat_map(|it| it.providers());
     let pattern = providers.find_map(|name| {
         let open: Option<Vec<_>> = subject_conditions(statement, name, &is_configured)
-            .map(|it| it.patterns().find(|it| has_open_owner(it)))
+            .map(|it| it.patterns().find(|it| has_wildcard_owner(it)))
             .collect();
         open?.first().map(|it| it.text())
     });
@@ -71,7 +73,7 @@ pub(super) fn other_owners(
     ))
 }
 
-fn has_open_owner(pattern: &Pattern) -> bool {
+fn has_wildcard_owner(pattern: &Pattern) -> bool {
     let start = pattern.text().split(['*', '?']).next().unwrap_or_default();
     let rest = COMMON_PREFIXES.iter().find_map(|it| start.strip_prefix(it));
     start != pattern.text()

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use crate::{SYSTEM_FOLDER, Volume};
 
 /// Two intervals of an idle server's drive tests, plus a margin.
-const QUIET_FOR: Duration = Duration::from_secs(35);
+const MIN_QUIET_TIME: Duration = Duration::from_secs(35);
 
 /// The traces of MinIO's last work.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,8 +58,9 @@ impl Activity {
     /// Returns whether MinIO may still be running. A date that is far in the future does not count,
     /// because another machine's clock must have set it.
     pub fn is_recent(&self) -> bool {
-        self.newest
-            .is_some_and(|at| at.elapsed().unwrap_or_else(|early| early.duration()) < QUIET_FOR)
+        self.newest.is_some_and(|at| {
+            at.elapsed().unwrap_or_else(|early| early.duration()) < MIN_QUIET_TIME
+        })
     }
 }
 

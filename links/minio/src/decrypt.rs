@@ -117,7 +117,7 @@ fn open(
     Some(sealed)
 }
 
-fn decoded(json: &Value) -> Option<Vec<u8>> {
+fn decode_base64(json: &Value) -> Option<Vec<u8>> {
     STANDARD.decode(json.as_str()?).ok()
 }
 
@@ -157,9 +157,9 @@ impl StaticKey {
         let json = serde_json::from_slice::<Value>(sealed).ok();
         let (bytes, iv, nonce) = match &json {
             Some(json) => (
-                decoded(&json["bytes"])?,
-                decoded(&json["iv"])?,
-                decoded(&json["nonce"])?,
+                decode_base64(&json["bytes"])?,
+                decode_base64(&json["iv"])?,
+                decode_base64(&json["nonce"])?,
             ),
             None => {
                 let (rest, nonce) = sealed.split_last_chunk::<12>()?;
@@ -215,12 +215,12 @@ impl StaticKey {
         let (header, body) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
         let header: Value = serde_json::from_slice(header).ok()?;
         let context = [(SYSTEM_FOLDER.to_owned(), format!("{SYSTEM_FOLDER}/{path}"))].into();
-        let key = self.open_data_key(&decoded(&header["kmskey"])?, &context)?;
+        let key = self.open_data_key(&decode_base64(&header["kmskey"])?, &context)?;
         let cipher = key.cipher(match header["algorithm"].as_str()? {
             "AES-256-GCM" => &AES_256_GCM,
             _ => &CHACHA20_POLY1305,
         });
-        let prefix = decoded(&header["nonce"])?;
+        let prefix = decode_base64(&header["nonce"])?;
         let nonce = |counter: u32| [&prefix[..], &counter.to_le_bytes()].concat();
         let first = Nonce::try_assume_unique_for_key(&nonce(0)).ok()?;
         let tag = cipher

@@ -108,7 +108,7 @@ impl Volume {
             .common_prefix(query.after)
             .filter(|_| query.after.starts_with(query.prefix))
         {
-            walk.cursor = after_all(group);
+            walk.cursor = upper_bound(group);
         }
         let folder = &query.prefix[..query.prefix.rfind('/').map_or(0, |at| at + 1)];
         if (folder.is_empty() || folder_of(folder).is_some()) && walk.folder(folder)?.is_break() {
@@ -120,7 +120,7 @@ impl Volume {
 }
 
 /// Sorts after every key with this prefix that a file system can store.
-fn after_all(prefix: &str) -> String {
+fn upper_bound(prefix: &str) -> String {
     format!("{prefix}{}", char::MAX.to_string().repeat(64))
 }
 
@@ -134,7 +134,7 @@ impl Walk<'_> {
 
     fn has_passed(&self, folder: &str) -> bool {
         match self.cursor.strip_prefix(folder) {
-            Some(rest) => *rest >= *after_all(""),
+            Some(rest) => *rest >= *upper_bound(""),
             None => *self.cursor > *folder,
         }
     }
@@ -221,7 +221,7 @@ impl Walk<'_> {
         }
         match self.common_prefix(key) {
             Some(prefix) => {
-                (self.entries, self.cursor) = (self.entries + 1, after_all(prefix));
+                (self.entries, self.cursor) = (self.entries + 1, upper_bound(prefix));
                 self.page.prefixes.push(prefix.to_owned());
             }
             None => {

@@ -10,7 +10,7 @@ use crate::decrypt::{self, Decrypted, Kind, PACKAGE_LEN, PACKAGE_OVERHEAD, Secre
 use crate::msgpack::read_varint;
 use crate::s2::Decompressed;
 use crate::shards::PartBlocks;
-use crate::votes::{self, Accepted};
+use crate::votes::{self, QuorumVersion};
 use crate::xl_meta::{Part, Record};
 use crate::{Error, ONLINE_IMPORT, Result, SYSTEM_FOLDER, Volume, damaged};
 
@@ -60,7 +60,7 @@ pub struct Object {
     pub part_sizes: Vec<u64>,
     /// Why its bytes can't be read, with the next step.
     pub obstacle: Option<String>,
-    stored: Accepted,
+    stored: QuorumVersion,
     key: Option<Secret>,
 }
 
@@ -73,7 +73,7 @@ pub(crate) trait Pieces: Send {
 pub(crate) struct Buffered {
     input: Box<dyn Pieces>,
     piece: Vec<u8>,
-    taken: usize,
+    consumed: usize,
 }
 
 impl Buffered {
@@ -81,7 +81,7 @@ impl Buffered {
         Self {
             input,
             piece: Vec::new(),
-            taken: 0,
+            consumed: 0,
         }
     }
 
@@ -90,16 +90,16 @@ impl Buffered {
     pub(crate) fn take(&mut self, len: usize) -> io::Result<Option<Vec<u8>>> {
         let mut bytes = Vec::new();
         while bytes.len() < len {
-            if self.taken == self.piece.len() {
+            if self.consumed == self.piece.len() {
                 match self.input.next_piece()? {
-                    Some(piece) => (self.piece, self.taken) = (piece, 0),
+                    Some(piece) => (self.piece, self.consumed) = (piece, 0),
                     None if bytes.is_empty() => return Ok(None),
                     None => return Err(damaged("the end of a part")),
                 }
             }
-            let end = self.piece.len().min(self.taken + len - bytes.len());
-            bytes.extend_from_slice(&self.piece[self.taken..end]);
-            self.taken = end;
+            let end = self.piece.len().min(self.consumed + len - bytes.len());
+            bytes.extend_from_slice(&self.piece[self.consumed..end]);
+            self.consumed = end;
         }
         Ok(Some(bytes))
     }
@@ -145,7 +145,11 @@ fn etag(record: &Record, key: Option<(Secret, Kind)>) -> String {
 }
 
 impl Object {
-    pub(crate) fn new(stored: Accepted, kms_key: Option<&StaticKey>, path: (&str, &str)) -> Self {
+    pub(crate) fn new(
+        stored: QuorumVersion,
+        kms_key: Option<&StaticKey>,
+        path: (&str, &str),
+    ) -> Self {
         let record = &stored.record;
         let key = decrypt::is_encrypted(record).then(|| decrypt::object_key(kms_key, record, path));
         let (key, mut obstacle) = match key.transpose() {
@@ -222,7 +226,7 @@ impl Object {
 
     /// The plaintext of a part from `offset` on. A compressed part is read from its start.
     fn open_part(&self, part: Part, offset: u64) -> Box<dyn Pieces> {
-        let Accepted { record, holders } = &self.stored;
+        let QuorumVersion { record, holders } = &self.stored;
         let from = if is_compressed(record) { 0 } else { offset };
         let stored: Box<dyn Pieces> = match self.key {
             None => Box::new(PartBlocks::new(record, holders, part, from)),

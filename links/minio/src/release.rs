@@ -65,7 +65,7 @@ impl Sample {
     }
 }
 
-fn unless_absent(action: &str, path: &Path, result: std::io::Result<()>) -> Result<()> {
+fn ignore_absent(action: &str, path: &Path, result: std::io::Result<()>) -> Result<()> {
     match result {
         Err(error) if !is_absent(&error) => Err(Error::io(action, path, &error)),
         _ => Ok(()),
@@ -137,14 +137,14 @@ impl Volume {
         // object without its bytes.
         for (folder, _) in &folders {
             let file = folder.join(xl_meta::FILE);
-            unless_absent("delete", &file, fs::remove_file(&file))?;
+            ignore_absent("delete", &file, fs::remove_file(&file))?;
         }
         for (folder, records) in &folders {
             for layout in records.iter().flat_map(|it| &it.layout) {
                 let data = folder.join(layout.data_folder.to_string());
                 for part in &layout.parts {
                     let file = data.join(format!("part.{}", part.number));
-                    unless_absent("delete", &file, fs::remove_file(&file))?;
+                    ignore_absent("delete", &file, fs::remove_file(&file))?;
                 }
                 let _kept_unless_empty = fs::remove_dir(data);
             }
@@ -241,7 +241,7 @@ impl Volume {
             if self.folders.len() > 1 {
                 let _only_needed_for_absent_drives = fs::write(root.join(RETIRED_ID), self.id());
             }
-            unless_absent("rename", &from, fs::rename(&from, &to))?;
+            ignore_absent("rename", &from, fs::rename(&from, &to))?;
             renamed.push(to);
         }
         Ok(renamed)

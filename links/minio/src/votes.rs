@@ -18,7 +18,7 @@ use crate::{Error, ONLINE_IMPORT, Result, is_absent};
 pub(crate) const FOLDER_SUFFIX: &str = "__XLDIR__";
 
 /// A version that has enough shards.
-pub(crate) struct Accepted {
+pub(crate) struct QuorumVersion {
     /// The record, with the tags and the lock that most drives have.
     pub(crate) record: Record,
     /// The key's folder on each drive that has it, and that drive's shard.
@@ -28,7 +28,7 @@ pub(crate) struct Accepted {
 #[derive(Default)]
 pub(crate) struct Decision {
     /// The accepted versions, the newest first.
-    pub(crate) versions: Vec<Accepted>,
+    pub(crate) versions: Vec<QuorumVersion>,
     /// The key's folder on each drive whose `xl.meta` can be read, with its versions.
     pub(crate) folders: Vec<(PathBuf, Vec<Record>)>,
     /// As many drives contradict a version as have it, so MinIO may have answered either way.
@@ -122,7 +122,7 @@ fn decide_in(set: &Set, path: &str, decision: &mut Decision) -> Result<()> {
             let (record, is_tied) = most_common(&votes);
             decision.is_tied |= is_tied || votes.len() * 2 <= set.width - unknown;
             let holders = votes.iter().map(|it| (it.0.clone(), it.1.shard)).collect();
-            decision.versions.push(Accepted {
+            decision.versions.push(QuorumVersion {
                 record: record.clone(),
                 holders,
             });

@@ -137,7 +137,7 @@ fn parse_checked(bytes: &[u8]) -> Option<XlMeta<'_>> {
     let records = match minor {
         0 => unindexed(&first)?,
         1 | 2 => unindexed(&msgpack::read(&mut first.bytes()?)?)?,
-        _ => indexed(first.bytes()?)?,
+        _ => parse_indexed(first.bytes()?)?,
     };
     Some(XlMeta {
         records,
@@ -147,7 +147,7 @@ fn parse_checked(bytes: &[u8]) -> Option<XlMeta<'_>> {
 
 /// Parses the newest format, in which each version has a header and a body. The header is skipped,
 /// because the body repeats all that is needed from it.
-fn indexed(mut bytes: &[u8]) -> Option<Vec<Record>> {
+fn parse_indexed(mut bytes: &[u8]) -> Option<Vec<Record>> {
     let mut next = || msgpack::read(&mut bytes);
     let (_header_version, body_version, count) = (next()?, next()?.count()?, next()?.count()?);
     (body_version <= 3).then_some(())?;

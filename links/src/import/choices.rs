@@ -225,7 +225,7 @@ impl KeySync<'_> {
             repairs: self.mode.repairs && !keeps_local_state || is_accepted_as_left_out,
             deletes: self.mode.deletes && !keeps_local_state,
             is_disputed: record.is_some_and(|it| it.difference.kind == DifferenceKind::Conflict),
-            disputes_late_writes: record.is_none_or(|it| it.choice != Some(Choice::There)),
+            late_writes_conflict: record.is_none_or(|it| it.choice != Some(Choice::There)),
             ..self.mode
         };
         let (sync, mut outcome) = (

@@ -25,7 +25,7 @@ use md5::{Digest, Md5};
 
 use super::source::{PAGE_LEN, Source};
 use crate::Engine;
-use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
+use crate::remote::{CONCURRENT_PARTS, Description, Result, TransferError, even_parts, retrying};
 
 /// How a version is written here.
 pub(super) enum CopyMode {
@@ -161,7 +161,7 @@ impl Engine {
         match object {
             None => copy.copy_delete_marker().await,
             Some((description, bytes)) if parts.is_empty() => {
-                copy.copy_whole(description, bytes).boxed().await
+                copy.copy_single_part(description, bytes).boxed().await
             }
             Some((description, _)) => copy.copy_in_parts(description, parts).boxed().await,
         }
@@ -180,7 +180,7 @@ impl VersionCopy<'_> {
         Ok(self.owner.delete_object(input).await.map(drop)?)
     }
 
-    async fn copy_whole(self, description: Description, bytes: ByteStream) -> Result<()> {
+    async fn copy_single_part(self, description: Description, bytes: ByteStream) -> Result<()> {
         let mut claims = no_claims();
         // The checksum of a multipart object may be a checksum of its parts' checksums, so it can't
         // be used to check the whole body.
@@ -256,8 +256,11 @@ impl VersionCopy<'_> {
                 copy.copy_part(id, number, range.clone())
             })
         });
-        let (parts, md5s): (_, Vec<_>) =
-            parts.buffered(PARTS_AT_ONCE).boxed().try_collect().await?;
+        let (parts, md5s): (_, Vec<_>) = parts
+            .buffered(CONCURRENT_PARTS)
+            .boxed()
+            .try_collect()
+            .await?;
         if checks_etag
             && !self
                 .version

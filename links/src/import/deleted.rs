@@ -25,14 +25,14 @@ use holdfast_s3::name::BucketName;
 use serde_json::json;
 
 use super::choices::keeps_local;
-use super::read_through::unless_ended;
+use super::read_through::none_if_ended;
 use super::source::Source;
 use super::sync_key::KeySync;
 use crate::Engine;
 use crate::remote::{Result, TransferError};
 
 /// Keys of one listing that are looked up at once.
-const LOOKUPS_AT_ONCE: usize = 16;
+const CONCURRENT_LOOKUPS: usize = 16;
 
 /// The treatment of a copy that the source lacks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) enum Disposal {
     /// Move it to the set-aside bucket, because the source has deleted or lost it.
     SetAside,
     /// Record a conflict for an operator to resolve.
-    ConflictCause,
+    RecordConflict,
 }
 
 /// The bucket for the objects that the source of an import may have lost rather than deleted.
@@ -70,12 +70,12 @@ fn absent_copies<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Vers
 
 impl Engine {
     /// Given copies that the source lacks, returns those that clients must not see.
-    pub(super) async fn hidden_among<'v>(
+    pub(super) async fn hidden_copies<'v>(
         &self,
         source: &Source,
         mut copies: Vec<&'v Version>,
     ) -> Result<Vec<&'v Version>> {
-        if copies.is_empty() || !source.decides_deletes().await? {
+        if copies.is_empty() || !source.propagates_deletes().await? {
             return Ok(Vec::new());
         }
         let key_of = |it: &'v Version| str::from_utf8(&it.key).unwrap_or_default();
@@ -101,7 +101,7 @@ impl Engine {
         let candidates = keys
             .values()
             .flat_map(|(theirs, own)| absent_copies(own, theirs));
-        let hidden = self.hidden_among(source, candidates.collect()).await?;
+        let hidden = self.hidden_copies(source, candidates.collect()).await?;
         let hidden: std::collections::HashSet<_> = hidden.iter().map(|it| it.uid).collect();
         for (_, state) in keys.values_mut() {
             state.versions.retain(|it| !hidden.contains(&it.uid));
@@ -120,7 +120,7 @@ impl Engine {
             let theirs = source.all_versions_of(&key, &state).await?;
             Ok::<_, TransferError>((key, (theirs, state)))
         });
-        let lookups = lookups.buffer_unordered(LOOKUPS_AT_ONCE);
+        let lookups = lookups.buffer_unordered(CONCURRENT_LOOKUPS);
         lookups.boxed().try_collect().await
     }
 
@@ -145,12 +145,12 @@ impl Engine {
             let (mut copies, current) = (absent_copies(&state, &theirs), theirs.first());
             copies
                 .retain(|own| current.is_none_or(|it| own.last_modified_ms >= it.last_modified_ms));
-            for copy in self.hidden_among(&source, copies).await? {
+            for copy in self.hidden_copies(&source, copies).await? {
                 self.dispose_of(&source, copy, disposal).await?;
             }
             Ok::<_, TransferError>(())
         };
-        unless_ended(follow.boxed().await).map(drop)
+        none_if_ended(follow.boxed().await).map(drop)
     }
 
     /// Removes a copy. Fails with `Refused` if the copy should be set aside and can't be.
@@ -197,7 +197,7 @@ impl Engine {
         }
         match self
             .metadata
-            .make_bucket(bucket_like(imported, &name))
+            .make_bucket(bucket_spec_like(imported, &name))
             .await
         {
             Ok(_) | Err(MetadataError::BucketExists) => {}
@@ -231,7 +231,7 @@ impl Engine {
     }
 }
 
-fn bucket_like(bucket: &Bucket, name: &str) -> CreateBucket {
+fn bucket_spec_like(bucket: &Bucket, name: &str) -> CreateBucket {
     CreateBucket {
         name: name.to_owned(),
         policy: bucket.policy.clone(),
@@ -261,23 +261,23 @@ impl KeySync<'_> {
     pub(super) async fn disposal_of(&self, copy: &Version) -> Result<Disposal> {
         let (source, mode) = (self.source, self.mode);
         if !mode.is_pass || self.engine.is_under_compliance(copy).await? {
-            return Ok(Disposal::ConflictCause);
+            return Ok(Disposal::RecordConflict);
         }
         if mode.allows_empty {
             return Ok(if mode.deletes {
                 Disposal::SetAside
             } else {
-                Disposal::ConflictCause
+                Disposal::RecordConflict
             });
         }
         if source.facts.has_ever_switched() {
-            return Ok(Disposal::ConflictCause);
+            return Ok(Disposal::RecordConflict);
         }
         let metadata = &self.engine.metadata;
         let is_doubtful = !source.has_later_version_than(metadata, copy).await?
             && (mode.is_disputed || source.may_have_rolled_back(metadata).await?);
         Ok(match is_doubtful {
-            true => Disposal::ConflictCause,
+            true => Disposal::RecordConflict,
             false => Disposal::SetAside,
         })
     }

@@ -15,25 +15,25 @@ use super::source::Source;
 use super::sync_key::listed_fields;
 use crate::remote::{Result, TransferError, retrying};
 
-pub(super) struct EmptiedCheck<'a> {
+pub(super) struct WipeCheck<'a> {
     source: &'a Source,
     metadata: &'a Metadata,
     awaited_keys: Vec<String>,
     /// The page of the listing on which a known version was last found. That page is checked first,
     /// so that a suspect page does not cause a scan of the whole source.
-    found_at: PassCursor,
+    last_match: PassCursor,
     /// The bucket has a new creation date, so only an imported version can prove that it is the
     /// same bucket.
     may_be_another_bucket: bool,
 }
 
-impl<'a> EmptiedCheck<'a> {
+impl<'a> WipeCheck<'a> {
     pub(super) fn new(source: &'a Source, metadata: &'a Metadata, job: &ImportJob) -> Self {
         Self {
             source,
             metadata,
             awaited_keys: job.awaited_keys.clone(),
-            found_at: PassCursor::default(),
+            last_match: PassCursor::default(),
             may_be_another_bucket: false,
         }
     }
@@ -60,11 +60,11 @@ impl<'a> EmptiedCheck<'a> {
         if !is_suspect
             || self.has_known_version(page)
             || self
-                .has_known_version(&Page::join(self.source, self.metadata, &self.found_at).await?)
+                .has_known_version(&Page::join(self.source, self.metadata, &self.last_match).await?)
         {
             return Ok(());
         }
-        match self.is_emptied().await? {
+        match self.looks_wiped().await? {
             true => Err(self.refusal()),
             false => Ok(()),
         }
@@ -76,7 +76,7 @@ impl<'a> EmptiedCheck<'a> {
     ///
     /// Must run before a pass copies anything. If the source is now another store, the pass would
     /// import that store's old objects, and they would then count as known versions.
-    pub(super) async fn is_emptied(&mut self) -> Result<bool> {
+    pub(super) async fn looks_wiped(&mut self) -> Result<bool> {
         self.may_be_another_bucket = self.source.may_be_another_bucket().await?;
         let (metadata, bucket) = (self.metadata, self.source.bucket);
         let is_first_copy = metadata
@@ -92,11 +92,11 @@ impl<'a> EmptiedCheck<'a> {
                 .keys
                 .values()
                 .flat_map(|(listed, _)| listed)
-                .any(|it| self.source.is_earlier(it));
+                .any(|it| self.source.predates_last_pass(it));
             if self.has_known_version(&page)
                 || is_first_copy && has_earlier_version && !self.may_be_another_bucket
             {
-                self.found_at = cursor;
+                self.last_match = cursor;
                 return Ok(false);
             }
             has_loss = has_loss || self.has_loss(&page).await?;
@@ -135,7 +135,7 @@ impl<'a> EmptiedCheck<'a> {
         page.keys.values().any(|(listed, state)| {
             listed
                 .iter()
-                .filter(|it| self.source.is_earlier(it))
+                .filter(|it| self.source.predates_last_pass(it))
                 .any(|it| {
                     state
                         .versions

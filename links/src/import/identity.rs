@@ -23,7 +23,7 @@ pub(super) struct RollbackEvidence {
     /// The source's newest version among those that are dated up to `intact_until_ms`, the time at
     /// which the source was last known to be complete. If the source still has this version, it was
     /// not rolled back to an earlier time.
-    witness: Option<Version>,
+    newest_intact: Option<Version>,
     /// The source has an older object or setting than the one that was copied.
     has_older_state: bool,
 }
@@ -79,7 +79,7 @@ impl Source {
     /// Returns whether a version is no newer than the newest one that a complete pass has listed.
     /// Only such a version can prove that the source is the same bucket. A newer one may have been
     /// written after a wipe, and then imported for a client's request.
-    pub(super) fn is_earlier(&self, listed: &Version) -> bool {
+    pub(super) fn predates_last_pass(&self, listed: &Version) -> bool {
         self.newest_listed_ms
             .is_none_or(|ms| listed.last_modified_ms <= ms)
     }
@@ -98,7 +98,7 @@ impl Source {
 
     /// Returns whether an object that is deleted at the source also counts as deleted for clients
     /// here. That is so only before the switch, and while the source is the same bucket.
-    pub(super) async fn decides_deletes(&self) -> Result<bool> {
+    pub(super) async fn propagates_deletes(&self) -> Result<bool> {
         let facts = &self.facts;
         let is_released = facts
             .volume
@@ -113,7 +113,7 @@ impl Source {
         }
         let page = Page::list(self, &PassCursor::default()).await?;
         let mut listed = page.keys.values().flat_map(|it| &it.0);
-        Ok(page.next.is_some() || listed.any(|it| self.is_earlier(it)))
+        Ok(page.next.is_some() || listed.any(|it| self.predates_last_pass(it)))
     }
 
     pub(super) async fn may_have_rolled_back(&self, metadata: &Metadata) -> Result<bool> {
@@ -130,8 +130,8 @@ impl Source {
         if self.facts.intact_until_ms <= Some(own.last_modified_ms) {
             return Ok(false);
         }
-        let witness = &self.history(metadata).await?.witness;
-        let Some(witness) = witness
+        let newest_intact = &self.history(metadata).await?.newest_intact;
+        let Some(newest_intact) = newest_intact
             .as_ref()
             .filter(|it| it.last_modified_ms > own.last_modified_ms)
         else {
@@ -140,23 +140,23 @@ impl Source {
         // Check again, because the source may have been rolled back during this pass.
         let found = self
             .find(
-                &String::from_utf8_lossy(&witness.key),
-                Some(&witness.version_id.0),
+                &String::from_utf8_lossy(&newest_intact.key),
+                Some(&newest_intact.version_id.0),
             )
             .await?;
-        Ok(found.is_some_and(|it| it.etag == witness.etag))
+        Ok(found.is_some_and(|it| it.etag == newest_intact.etag))
     }
 
     /// Returns the signs of a rollback. They are collected once per pass.
     async fn history(&self, metadata: &Metadata) -> Result<&RollbackEvidence> {
         self.history
-            .get_or_try_init(|| self.read_history(metadata))
+            .get_or_try_init(|| self.scan_for_rollback(metadata))
             .await
     }
 
-    async fn read_history(&self, metadata: &Metadata) -> Result<RollbackEvidence> {
+    async fn scan_for_rollback(&self, metadata: &Metadata) -> Result<RollbackEvidence> {
         let mut history = RollbackEvidence {
-            witness: None,
+            newest_intact: None,
             has_older_state: has_earlier_setting(metadata, self.bucket).await?,
         };
         let mut next = Some(PassCursor::default());
@@ -170,9 +170,9 @@ impl Source {
                         && has_older_object(&self.versions_of(key).await?, state);
             }
             let listed = page.keys.into_values().flat_map(|it| it.0);
-            history.witness = listed
+            history.newest_intact = listed
                 .filter(|it| Some(it.last_modified_ms) <= self.facts.intact_until_ms)
-                .chain(history.witness)
+                .chain(history.newest_intact)
                 .max_by_key(|it| it.last_modified_ms);
             next = page.next;
         }

@@ -42,7 +42,7 @@ enum ComparedVersions {
     /// The single-part versions before this date. Multipart objects are excluded, because their
     /// upload may have ended after their date. Used for imports by releases up to 0.22, which kept
     /// no record.
-    WholeBefore(u64),
+    SinglePartBefore(u64),
 }
 
 impl ComparedVersions {
@@ -50,7 +50,7 @@ impl ComparedVersions {
         match self {
             Self::Recorded(digests) => digests.contains(&digest(version)),
             Self::Before(ms) => version.last_modified_ms < *ms,
-            Self::WholeBefore(ms) => version.last_modified_ms < *ms && version.parts.is_none(),
+            Self::SinglePartBefore(ms) => version.last_modified_ms < *ms && version.parts.is_none(),
         }
     }
 }
@@ -78,12 +78,12 @@ impl Engine {
             source => source?.in_background(),
         };
         let page = Page::list(&source, &from).await?;
-        let compared = self.compared(&import, &source, &page).await?;
+        let compared_versions = self.compared_versions(&import, &source, &page).await?;
         // A mirror sends this store's changes back to the source. Its earlier writes stay there as
         // old versions, of which this store may have no record any more. They would look like late
         // writes, so with a mirror only current versions are checked.
         let checks_old_versions =
-            mirror.is_none() && matches!(compared, ComparedVersions::Recorded(_));
+            mirror.is_none() && matches!(compared_versions, ComparedVersions::Recorded(_));
         let mut found = LateWrites {
             next: page.next,
             ..LateWrites::default()
@@ -93,7 +93,7 @@ impl Engine {
             listed.retain(|it| {
                 (it.is_current || checks_old_versions)
                     && !it.is_delete_marker
-                    && !compared.includes(it)
+                    && !compared_versions.includes(it)
             });
             if listed.is_empty() {
                 continue;
@@ -101,14 +101,14 @@ impl Engine {
             let route = mirror.map(|it| it.id);
             let known = self.known_etags(import.bucket, &key, route).await?;
             if let Some(theirs) = listed.iter().find(|it| !known.contains(&it.etag)) {
-                let reason = describe(theirs, &compared);
+                let reason = describe(theirs, &compared_versions);
                 found.keys.push(ImportProblem { key, reason });
             }
         }
         Ok(found)
     }
 
-    async fn compared(
+    async fn compared_versions(
         &self,
         import: &Import,
         source: &Source,
@@ -122,7 +122,7 @@ impl Engine {
         let began_ms = source.facts.source_time_ms(pass.began_ms);
         Ok(match source.was_minio() {
             true => ComparedVersions::Before(began_ms),
-            false => ComparedVersions::WholeBefore(began_ms.saturating_sub(DATE_ERROR_MS)),
+            false => ComparedVersions::SinglePartBefore(began_ms.saturating_sub(DATE_ERROR_MS)),
         })
     }
 
@@ -145,10 +145,10 @@ impl Engine {
     }
 }
 
-fn describe(theirs: &Version, compared: &ComparedVersions) -> String {
+fn describe(theirs: &Version, compared_versions: &ComparedVersions) -> String {
     let date = Timestamp::from_ms(theirs.last_modified_ms).iso8601();
-    let cause = match compared {
-        ComparedVersions::WholeBefore(_) => {
+    let cause = match compared_versions {
+        ComparedVersions::SinglePartBefore(_) => {
             "written directly to the source, or replaced or deleted here"
         }
         _ => "written directly to the source",

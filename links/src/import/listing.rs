@@ -20,14 +20,14 @@ use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::model::{ListEntry, ListPage, ListQuery, Version};
 use holdfast_s3_client::{ListRequest, Listed, Marker, Page};
 
-use super::read_through::unless_ended;
+use super::read_through::none_if_ended;
 use super::source::{PAGE_LEN, Source};
 use crate::Engine;
 use crate::remote::Result;
 
 const MAX_UNSORTED_PAGES: usize = 10;
 /// The page size of a search for any visible key, which may have to skip many deleted ones.
-const KEYS_TO_FIND_ONE: usize = 19;
+const PROBE_PAGE_LEN: usize = 19;
 
 /// Listing entries by key or common prefix.
 type Entries = BTreeMap<Vec<u8>, Vec<ListEntry>>;
@@ -55,7 +55,7 @@ impl Engine {
             .page(query.clone())
             .await
         };
-        match unless_ended(merged.await)? {
+        match none_if_ended(merged.await)? {
             Some(page) => Ok(page),
             None => self.list_local(query, has_versions).await,
         }
@@ -107,7 +107,7 @@ impl Merge<'_> {
             let (more, end) = self.merge(&query, page).await?;
             entries.extend(more);
             match (next, end) {
-                (Some(next), Some(end)) if entries.len() < query.limit && end.is_of_source => {
+                (Some(next), Some(end)) if entries.len() < query.limit && end.is_source_page => {
                     (from, query.after, list.limit) = (next, Some(end.name), PAGE_LEN);
                 }
                 (_, Some(end)) if entries.is_empty() => query.after = Some(end.name),
@@ -168,7 +168,7 @@ impl Merge<'_> {
             .map(|it| it.as_bytes().to_vec());
         let source_end = page.next.as_ref().map(|_| PageEnd {
             name: last.or(query.after.clone()).unwrap_or_default(),
-            is_of_source: true,
+            is_source_page: true,
         });
         let keys: Vec<&str> = page.keys.keys().map(String::as_str).collect();
         let prefixes: Vec<&str> = page.prefixes.iter().map(String::as_str).collect();
@@ -201,7 +201,7 @@ impl Merge<'_> {
             .filter(|_| own.truncated)
             .map(|it| PageEnd {
                 name: name_of(it).to_vec(),
-                is_of_source: false,
+                is_source_page: false,
             });
         let end = source_end.into_iter().chain(own_end).min();
         let is_on_page = |name: &[u8]| end.as_ref().is_none_or(|end| name <= &end.name[..]);
@@ -301,7 +301,7 @@ impl Merge<'_> {
     /// Returns whether the first key below `prefix` was written by a client here. If so, the source
     /// need not be listed for this folder.
     async fn begins_with_local_write(&self, prefix: &[u8]) -> Result<bool> {
-        let query = self.query_under(prefix, 1);
+        let query = self.prefix_query(prefix, 1);
         let own = self.engine.list_local(&query, self.has_versions).await?;
         Ok(matches!(&own.entries[..], [ListEntry::Version(it)] if !it.is_imported()))
     }
@@ -351,13 +351,11 @@ impl Merge<'_> {
 
     /// Returns whether any key under `prefix` is visible, on either side.
     async fn has_visible_key(&self, prefix: &[u8]) -> Result<bool> {
-        let page = self
-            .page(self.query_under(prefix, KEYS_TO_FIND_ONE))
-            .await?;
+        let page = self.page(self.prefix_query(prefix, PROBE_PAGE_LEN)).await?;
         Ok(!page.entries.is_empty())
     }
 
-    fn query_under(&self, prefix: &[u8], limit: usize) -> ListQuery {
+    fn prefix_query(&self, prefix: &[u8], limit: usize) -> ListQuery {
         ListQuery {
             bucket: self.source.bucket,
             prefix: prefix.to_vec(),
@@ -422,7 +420,7 @@ impl Merge<'_> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct PageEnd {
     name: Vec<u8>,
-    is_of_source: bool,
+    is_source_page: bool,
 }
 
 fn entries(versions: Vec<Version>) -> Vec<ListEntry> {

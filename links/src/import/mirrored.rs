@@ -16,14 +16,14 @@ use uuid::Uuid;
 
 use super::choices::Cause;
 use super::pass::add_problem;
-use super::read_through::unless_ended;
+use super::read_through::none_if_ended;
 use super::source::PAGE_LEN;
 use super::sync_key::{Depth, KeySync};
 use crate::Engine;
 use crate::remote::Result;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
-const POLLS_BEFORE_NOTICE: u32 = 100;
+const POLLS_BEFORE_LOG: u32 = 100;
 
 /// Returns whether a client wrote this version of a mirrored key directly to the source, and this
 /// store never had its bytes.
@@ -69,7 +69,7 @@ impl KeySync<'_> {
         if let Some(headers) = description.unknown_lock {
             return Ok(Some(Cause::UnknownLock(headers)));
         }
-        let found = description.seen_with(&theirs.etag);
+        let found = description.to_source_state(&theirs.etag);
         Ok((!known.iter().any(|it| covers(it, &found))).then_some(Cause::RelabelledCopy(found)))
     }
 }
@@ -89,7 +89,7 @@ impl Engine {
             tags: receipt.tags.clone(),
             lock: receipt.lock,
         };
-        unless_ended(
+        none_if_ended(
             self.metadata
                 .record_import_seen(&version, seen, RecordReason::Latest)
                 .await,
@@ -149,14 +149,14 @@ impl Engine {
                 break;
             }
             polls += 1;
-            if polls == POLLS_BEFORE_NOTICE {
+            if polls == POLLS_BEFORE_LOG {
                 import.job.pass.error = Some(format!(
                     "the mirror has not compared its keys yet: see `holdfast admin link status {}`",
                     import.name
                 ));
                 self.metadata.save_import(import).await?;
             }
-            tokio::time::sleep(POLL_EVERY * (1 + polls.min(POLLS_BEFORE_NOTICE) / 10)).await;
+            tokio::time::sleep(POLL_EVERY * (1 + polls.min(POLLS_BEFORE_LOG) / 10)).await;
         }
         Ok(())
     }

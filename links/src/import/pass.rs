@@ -29,7 +29,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::choices::Outcome;
-use super::emptied::EmptiedCheck;
+use super::emptied::WipeCheck;
 use super::source::{PAGE_LEN, Source};
 use super::sync_key::{Depth, KeySync, Mode};
 use super::volume::pass::{Admission, VolumePass};
@@ -45,7 +45,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// The pauses, in seconds, between a verification's attempts to read a key while this store
 /// responds with status 503. The attempts are limited, because a copy that is lost for good gets
 /// the same status until its loss is recorded.
-const OUTAGE_PAUSES: [u64; 5] = [2, 4, 8, 16, 32];
+const OUTAGE_RETRY_SECONDS: [u64; 5] = [2, 4, 8, 16, 32];
 const MAX_LISTED_PROBLEMS: usize = 50;
 const MAX_AWAITED_KEYS: usize = 50;
 
@@ -71,8 +71,8 @@ struct Walk {
     /// Limits the keys that wait for the connection's transfer slots, so that replication over the
     /// same connection does not queue behind [`KEYS_AHEAD`] keys.
     waiting_keys: Semaphore,
-    /// A key was still unreadable after [`OUTAGE_PAUSES`], so later ones don't wait.
-    has_stopped_waiting: AtomicBool,
+    /// A key was still unreadable after [`OUTAGE_RETRY_SECONDS`], so later ones don't wait.
+    retries_exhausted: AtomicBool,
     ahead: Mutex<KeysInFlight>,
     /// Set while MinIO's volume is copied.
     volume: Option<VolumePass>,
@@ -151,8 +151,8 @@ impl Engine {
             if job.allows_empty {
                 let mut source = self.source_of(import).await?;
                 source.newest_listed_ms = job.newest_listed_ms;
-                job.allows_empty = EmptiedCheck::new(&source, &self.metadata, job)
-                    .is_emptied()
+                job.allows_empty = WipeCheck::new(&source, &self.metadata, job)
+                    .looks_wiped()
                     .await?;
             }
         }
@@ -206,12 +206,12 @@ impl Engine {
         let created = retrying(TransferError::is_brief, |_| source.read_created()).await?;
         let clock = |_| source.read_clock(&self.metadata);
         let clock = retrying(TransferError::is_brief, clock).await?;
-        let mut check = EmptiedCheck::new(&source, &self.metadata, &import.job);
-        let is_emptied =
-            !import.job.allows_empty && !was_released(import) && check.is_emptied().await?;
+        let mut check = WipeCheck::new(&source, &self.metadata, &import.job);
+        let looks_wiped =
+            !import.job.allows_empty && !was_released(import) && check.looks_wiped().await?;
         let facts = &mut import.job.source;
-        facts.may_be_emptied = is_emptied;
-        if is_emptied {
+        facts.may_be_emptied = looks_wiped;
+        if looks_wiped {
             return Err(check.refusal());
         }
         facts.created = created.or(facts.created.take());
@@ -243,14 +243,14 @@ impl Engine {
         let walk = &Arc::new(Walk {
             engine: self.clone(),
             waiting_keys: Semaphore::new(source.remote.parallel),
-            has_stopped_waiting: AtomicBool::new(false),
+            retries_exhausted: AtomicBool::new(false),
             ahead: Mutex::default(),
             volume,
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
         });
         let check = (walk.mode.is_some() && !import.job.allows_empty && !was_released(import))
-            .then(|| EmptiedCheck::new(&walk.source, &self.metadata, &import.job));
+            .then(|| WipeCheck::new(&walk.source, &self.metadata, &import.job));
         let (mut tally, is_recorded) = (pass.saved.clone(), pass.is_recorded);
         let (mut forecast, total) = (
             Forecast::default(),
@@ -362,7 +362,7 @@ pub(super) fn add_problem(tally: &mut Tally, bucket: &str, key: String, reason: 
     }
 }
 
-fn is_unavailable_here(result: &Result<Outcome>) -> bool {
+fn is_locally_unavailable(result: &Result<Outcome>) -> bool {
     matches!(result, Err(TransferError::Local(error)) if error.status() == 503)
 }
 
@@ -448,7 +448,7 @@ impl Walk {
             };
         let Some(volume) = &self.volume else {
             return match keeps_both {
-                true => sync.copy_undisputed().await,
+                true => sync.copy_missing().await,
                 false => self.reconcile(&sync, listed, record).await,
             };
         };
@@ -457,11 +457,11 @@ impl Walk {
             Admission::Skipped(outcome) => return Ok(outcome),
         };
         if keeps_both {
-            return sync.copy_undisputed().await;
+            return sync.copy_missing().await;
         }
         let copied = self.reconcile(&sync, listed, record).boxed().await?;
         let Some(versions) = volume
-            .releasable(&sync)
+            .releasable_versions(&sync)
             .await?
             .filter(|_| copied.problem.is_none())
         else {
@@ -502,17 +502,17 @@ impl Walk {
             .boxed()
         };
         let mut result = attempt(listed).await;
-        let mut pauses = OUTAGE_PAUSES.into_iter();
+        let mut pauses = OUTAGE_RETRY_SECONDS.into_iter();
         while !mode.repairs
-            && is_unavailable_here(&result)
-            && !self.has_stopped_waiting.load(Ordering::Relaxed)
+            && is_locally_unavailable(&result)
+            && !self.retries_exhausted.load(Ordering::Relaxed)
         {
             match pauses.next() {
                 Some(seconds) => {
                     tokio::time::sleep(Duration::from_secs(seconds)).await;
                     result = attempt(None).await;
                 }
-                None => self.has_stopped_waiting.store(true, Ordering::Relaxed),
+                None => self.retries_exhausted.store(true, Ordering::Relaxed),
             }
         }
         // After an error from the source, a probe tells whether the source is down or only this key
@@ -520,7 +520,10 @@ impl Walk {
         // may have ended just before the probe.
         for is_last in [false, true] {
             match &result {
-                _ if is_unavailable_here(&result) && mode.repairs && mode.depth < Depth::Bytes => {
+                _ if is_locally_unavailable(&result)
+                    && mode.repairs
+                    && mode.depth < Depth::Bytes =>
+                {
                     return result;
                 }
                 Err(TransferError::Remote(error)) => {

@@ -26,7 +26,7 @@ use crate::remote::{Description, Result, TransferError};
 
 /// Maps `TransferError::Changed`, which here means that the import has ended, to `None`. A request
 /// that outlasts the import then continues with the local rows.
-pub(super) fn unless_ended<T>(
+pub(super) fn none_if_ended<T>(
     result: std::result::Result<T, impl Into<TransferError>>,
 ) -> Result<Option<T>> {
     match result.map_err(Into::into) {
@@ -37,7 +37,7 @@ pub(super) fn unless_ended<T>(
 
 /// Returns whether the local state is authoritative. With versioning, the source can still have a
 /// new version above one that was retagged here.
-fn is_decided_here(own: &VersionState, id: Option<&str>) -> bool {
+fn is_authoritative(own: &VersionState, id: Option<&str>) -> bool {
     match &own.version {
         Some(version) => {
             !version.is_imported()
@@ -79,7 +79,7 @@ impl Engine {
         id: Option<&VersionId>,
     ) -> Result<SourceLookup> {
         let lookup = self.look_up(bucket, key.as_str(), id.map(VersionId::as_str));
-        Ok(unless_ended(lookup.await)?.unwrap_or(SourceLookup::Here))
+        Ok(none_if_ended(lookup.await)?.unwrap_or(SourceLookup::Here))
     }
 
     async fn look_up(&self, bucket: &Bucket, key: &str, id: Option<&str>) -> Result<SourceLookup> {
@@ -94,7 +94,7 @@ impl Engine {
         };
         let bucket = bucket.id;
         let own = self.metadata.import_version(bucket, key, id).await?;
-        if is_decided_here(&own, id) {
+        if is_authoritative(&own, id) {
             return Ok(SourceLookup::Here);
         }
         let source = self.source(bucket).await?;
@@ -141,7 +141,7 @@ impl Engine {
         // A failure to record the read is only logged, so that reads continue while the database
         // takes no writes. Without the record, a later write may be reported as a conflict.
         if known.seen.is_none_or(|it| it.etag != theirs.etag)
-            && let Err(error) = unless_ended(self.record_read(&theirs).await)
+            && let Err(error) = none_if_ended(self.record_read(&theirs).await)
         {
             tracing::warn!(%error, bucket = source.name.as_str(), key, "could not record a read from the source of an import");
         }
@@ -154,7 +154,7 @@ impl Engine {
     /// Whether clients must not see a version that the source lacks.
     async fn is_hidden(&self, source: &Source, own: &VersionState) -> Result<bool> {
         let copies = Vec::from_iter(own.version.as_ref().filter(|_| !own.is_overridden));
-        Ok(!self.hidden_among(source, copies).boxed().await?.is_empty())
+        Ok(!self.hidden_copies(source, copies).boxed().await?.is_empty())
     }
 
     async fn has_newer_headers(&self, own: &Version, theirs: &Version) -> Result<bool> {
@@ -198,7 +198,7 @@ impl Engine {
             }
             Ok::<_, TransferError>(bytes)
         };
-        Ok(unless_ended(read.await)?.map(|it| {
+        Ok(none_if_ended(read.await)?.map(|it| {
             it.map_err(|error| TransferError::Local(error).into())
                 .boxed()
         }))
@@ -227,7 +227,7 @@ impl Engine {
     }
 
     pub(super) async fn fetch_key(&self, bucket: BucketId, key: &str, mode: Mode) -> Result<()> {
-        let Some(source) = &unless_ended(self.source(bucket).await)? else {
+        let Some(source) = &none_if_ended(self.source(bucket).await)? else {
             return Ok(());
         };
         let _reservation = self.reserve_space(source, key, mode).boxed().await?;
@@ -348,7 +348,7 @@ impl Engine {
     /// Makes a key independent of the source, so that the import does not mistake a mirrored write
     /// for a new version.
     pub(crate) async fn detach_key(&self, bucket: &Bucket, key: &str) -> Result<()> {
-        if unless_ended(self.key_state(bucket.id, key).await)?.is_none_or(|it| it.is_detached()) {
+        if none_if_ended(self.key_state(bucket.id, key).await)?.is_none_or(|it| it.is_detached()) {
             return Ok(());
         }
         if bucket.versioning != Versioning::Unversioned {

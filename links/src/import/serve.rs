@@ -12,7 +12,7 @@ use holdfast_s3::name::{ObjectKey, VersionId};
 use holdfast_s3::op::ByteStream;
 
 use super::deleted::Disposal;
-use super::read_through::unless_ended;
+use super::read_through::none_if_ended;
 use super::sync_key::Mode;
 use crate::remote::Remotes;
 
@@ -81,10 +81,12 @@ impl ImportSource for Remotes {
             CopyUp::DeletesBeforeReplace => {
                 engine.follow_deletes(bucket, key, Disposal::Remove).await?
             }
-            CopyUp::Labels(id) => drop(unless_ended(engine.refresh_labels(bucket, key, id).await)?),
+            CopyUp::Labels(id) => {
+                drop(none_if_ended(engine.refresh_labels(bucket, key, id).await)?)
+            }
             CopyUp::Seen(id) => {
-                unless_ended(engine.record_before_change(bucket, key, id).await)?;
-                unless_ended(engine.mark_earlier_change(bucket, key).await)?;
+                none_if_ended(engine.record_before_change(bucket, key, id).await)?;
+                none_if_ended(engine.mark_earlier_change(bucket, key).await)?;
             }
         }
         Ok(())

@@ -203,7 +203,7 @@ impl Source {
     /// Returns whether the bucket here has a setting that conflicts with the source's document
     /// `there`. That is so if the import would replace a setting that the user chose, or would keep
     /// a lifecycle or policy that the source lacks.
-    async fn clashes(
+    async fn conflicts_with_local(
         &self,
         engine: &Engine,
         bucket: BucketId,
@@ -283,7 +283,7 @@ impl Source {
             };
             if let Some(bucket) = existing
                 && self
-                    .clashes(engine, bucket, setting, document.as_deref())
+                    .conflicts_with_local(engine, bucket, setting, document.as_deref())
                     .await?
             {
                 settings.obstacles.push(format!(

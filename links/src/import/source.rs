@@ -26,7 +26,7 @@ use http::Method;
 use super::identity::RollbackEvidence;
 use crate::Engine;
 use crate::remote::{
-    Description, PARTS_AT_ONCE, Remote, Result, Transfer, TransferError, is_ambiguous, volume,
+    CONCURRENT_PARTS, Description, Remote, Result, Transfer, TransferError, is_ambiguous, volume,
 };
 
 pub(super) const PAGE_LEN: usize = 1000;
@@ -435,7 +435,7 @@ impl Source {
             )
             .into());
         }
-        let has_kms_key = Description::names_kms(&response.headers);
+        let has_kms_key = Description::indicates_kms(&response.headers);
         let bytes = self.with_exact_len(response.body, range.end - range.start, transfer);
         Ok((bytes, has_kms_key))
     }
@@ -517,7 +517,7 @@ impl Source {
     pub(crate) async fn parts(&self, version: &Version) -> Result<Vec<Range<u64>>> {
         let count = version.parts.unwrap_or(0);
         let heads = stream::iter(1..=count).map(|number| self.head_part(version, number));
-        let mut heads = heads.buffered(PARTS_AT_ONCE).boxed();
+        let mut heads = heads.buffered(CONCURRENT_PARTS).boxed();
         let (mut parts, mut end) = (Vec::new(), 0);
         while let Some(head) = heads.try_next().await? {
             let min_len = if parts.len() + 1 == count as usize {

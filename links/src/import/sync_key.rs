@@ -58,7 +58,7 @@ pub(super) struct Mode {
     /// The key has a recorded conflict, which only the operator's choice ends.
     pub(super) is_disputed: bool,
     /// A write to the source after the switch is a conflict, and is not copied.
-    pub(super) disputes_late_writes: bool,
+    pub(super) late_writes_conflict: bool,
 }
 
 impl Mode {
@@ -71,7 +71,7 @@ impl Mode {
         skips_refused: false,
         is_pass: false,
         is_disputed: false,
-        disputes_late_writes: false,
+        late_writes_conflict: false,
     };
     pub(super) const FETCH_CURRENT: Self = Self {
         is_current_only: true,
@@ -242,7 +242,7 @@ impl KeySync<'_> {
 
     async fn follow_delete(&self, own: &Version, result: &mut Comparison) -> Result<()> {
         let cause = match self.disposal_of(own).await? {
-            Disposal::ConflictCause => Cause::Absent,
+            Disposal::RecordConflict => Cause::Absent,
             _ if self.mode.is_disputed && !self.mode.deletes => Cause::Absent,
             _ if !self.mode.deletes => Cause::Deleted,
             disposal => match self.engine.dispose_of(self.source, own, disposal).await {
@@ -270,7 +270,7 @@ impl KeySync<'_> {
     /// Whether a client wrote `theirs` after the switch, to a key that no client has changed here.
     fn is_late_write(&self, theirs: &Version, own: Option<&Version>, state: &KeyState) -> bool {
         let facts = &self.source.facts;
-        self.mode.disputes_late_writes
+        self.mode.late_writes_conflict
             && facts.is_switched
             && facts
                 .switched_ms
@@ -291,7 +291,7 @@ impl KeySync<'_> {
         // The check for a wiped source takes an imported old version as proof that the source is
         // still the same bucket. So a client's request, which is not throttled, must check the
         // source's identity before it imports such a version.
-        let is_proof = !source.is_throttled && source.is_earlier(theirs);
+        let is_proof = !source.is_throttled && source.predates_last_pass(theirs);
         if position.beneath.is_none() && (position.newest.is_some() || is_proof) {
             source.check_identity().await?;
         }
@@ -451,7 +451,7 @@ impl KeySync<'_> {
         ours: &SourceState,
         description: &Description,
     ) -> Result<Option<Cause>> {
-        let theirs = description.seen_with(&own.etag);
+        let theirs = description.to_source_state(&own.etag);
         let metadata = &self.engine.metadata;
         match self.engine.merged_labels(own, base, ours, &theirs).await? {
             None => {

@@ -20,7 +20,7 @@ use holdfast_types::mutant::{self, Mutant};
 use http::Method;
 use serde_json::json;
 
-use super::observe::{Lookup, Observed};
+use super::observe::{HeadResult, RemoteObject};
 use super::visit::{Reconciler, Visit, Write};
 use crate::remote::{Result, TransferError};
 
@@ -39,7 +39,7 @@ pub(super) enum ConflictCause {
 }
 
 impl<'a> Reconciler<'a> {
-    pub(super) async fn observe_current(&self) -> Result<Lookup> {
+    pub(super) async fn observe_current(&self) -> Result<HeadResult> {
         let mut there = self.visit.observe(None).await?;
         if let Some(object) = &mut there.object
             && self
@@ -53,7 +53,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Returns the receipt which proves that this store last saw or wrote this object there.
-    pub(super) fn matching_receipt(&self, there: &Observed) -> Option<Receipt> {
+    pub(super) fn matching_receipt(&self, there: &RemoteObject) -> Option<Receipt> {
         let seen = self.receipts.get(&Receipt::SEEN);
         let mut candidates = Vec::from_iter(seen.cloned());
         // The receipts of single versions count only if the object has a version id. Without an id,
@@ -80,7 +80,7 @@ impl<'a> Reconciler<'a> {
 
     /// Returns whether the destination's object may be overwritten. A version with an id keeps its
     /// tags as an old version, but an object without one loses them, so its tags must be known too.
-    pub(super) fn may_replace(&self, there: &Observed) -> bool {
+    pub(super) fn may_replace(&self, there: &RemoteObject) -> bool {
         let Receipt { id, tags, .. } = &there.receipt;
         self.matching_receipt(there).is_some_and(|base| {
             id.is_some()
@@ -94,7 +94,7 @@ impl<'a> Reconciler<'a> {
     pub(super) async fn send_next(
         &mut self,
         version: Option<&'a Version>,
-        there: &Lookup,
+        there: &HeadResult,
     ) -> Result<bool> {
         if there
             .object
@@ -103,7 +103,7 @@ impl<'a> Reconciler<'a> {
             && !mutant::active(Mutant::LinkReplacesUnseen)
         {
             return self
-                .dispute(ConflictCause::WrittenThere, version, there)
+                .conflict_cause(ConflictCause::WrittenThere, version, there)
                 .await;
         }
         self.replace(version, there).await.map(|()| true)
@@ -111,14 +111,18 @@ impl<'a> Reconciler<'a> {
 
     /// Checks that a version that was sent is current at the destination. If not, repairs that
     /// where no data would be lost.
-    pub(super) async fn confirm(&mut self, version: &'a Version, mut there: Lookup) -> Result<()> {
+    pub(super) async fn confirm(
+        &mut self,
+        version: &'a Version,
+        mut there: HeadResult,
+    ) -> Result<()> {
         let is_undeleted = there.object.is_none() && self.remove_own_markers().await?;
         if is_undeleted {
             there = self.observe_current().await?;
         }
         let sent = self.receipt_for(version).cloned().unwrap_or_default();
         let is_mirror = self.visit.to.route.plan.is_mirror();
-        let dispute = match &there.object {
+        let conflict_cause = match &there.object {
             None if version.is_delete_marker => return Ok(()),
             // This store deleted it there, and a client has undone the delete here.
             None if is_undeleted && !self.receipts.contains_key(&Receipt::SEEN) => None,
@@ -156,11 +160,12 @@ impl<'a> Reconciler<'a> {
                 }
             }
         };
-        match dispute {
+        match conflict_cause {
             None => self.replace(Some(version), &there).await,
-            Some(dispute) if self.is_newest(version) => {
-                self.dispute(dispute, Some(version), &there).await.map(drop)
-            }
+            Some(conflict_cause) if self.is_newest(version) => self
+                .conflict_cause(conflict_cause, Some(version), &there)
+                .await
+                .map(drop),
             // This version is not the key's current one, which no replication rule selects.
             // `check_extra_key` handles such keys.
             Some(_) => Ok(()),
@@ -189,11 +194,11 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Carries out the operator's choice, or reports the difference. Returns whether `version` was sent.
-    pub(super) async fn dispute(
+    pub(super) async fn conflict_cause(
         &mut self,
-        dispute: ConflictCause,
+        conflict_cause: ConflictCause,
         version: Option<&'a Version>,
-        there: &Lookup,
+        there: &HeadResult,
     ) -> Result<bool> {
         let theirs = json!(there.object.as_ref().map(|it| &it.receipt)).to_string();
         let ours = json!(
@@ -203,7 +208,7 @@ impl<'a> Reconciler<'a> {
         )
         .to_string();
         match self.report.choice(&theirs, &ours) {
-            Choice::Here if !matches!(dispute, ConflictCause::OnlyThere) => {
+            Choice::Here if !matches!(conflict_cause, ConflictCause::OnlyThere) => {
                 let discarded = there
                     .object
                     .as_ref()
@@ -217,14 +222,14 @@ impl<'a> Reconciler<'a> {
             }
             Choice::There => self.fetch_current(there.object.as_ref()).boxed().await?,
             Choice::Here | Choice::Both => {
-                let (kind, reason) = dispute.describe(self.visit.to.other_side());
+                let (kind, reason) = conflict_cause.describe(self.visit.to.other_side());
                 self.report.add(kind, reason, &theirs, &ours);
             }
         }
         Ok(false)
     }
 
-    async fn replace(&mut self, version: Option<&'a Version>, there: &Lookup) -> Result<()> {
+    async fn replace(&mut self, version: Option<&'a Version>, there: &HeadResult) -> Result<()> {
         let result = self
             .try_replace(version, there.object.as_ref())
             .boxed()
@@ -238,7 +243,7 @@ impl<'a> Reconciler<'a> {
     async fn try_replace(
         &mut self,
         version: Option<&'a Version>,
-        there: Option<&Observed>,
+        there: Option<&RemoteObject>,
     ) -> Result<()> {
         let object = version.filter(|it| !it.is_delete_marker);
         if let Some(object) = object {
@@ -248,7 +253,7 @@ impl<'a> Reconciler<'a> {
         let class = object.and_then(|it| self.rule_for(it)?.class.as_deref());
         let mut receipt = match (object, there) {
             (None, None) => Receipt::default(),
-            _ => self.visit.write_over(object, class, there).await?,
+            _ => self.visit.overwrite(object, class, there).await?,
         };
         // At a Holdfast destination, the version already has a replica with its own id. This write
         // only added a copy on top, so the version keeps the replica's receipt.
@@ -275,11 +280,11 @@ impl<'a> Reconciler<'a> {
 impl Visit<'_> {
     /// Overwrites `there` with `object`, or deletes it for `None`. Fails with `Changed` if another
     /// write came first.
-    async fn write_over(
+    async fn overwrite(
         &self,
         object: Option<&Version>,
         class: Option<&str>,
-        there: Option<&Observed>,
+        there: Option<&RemoteObject>,
     ) -> Result<Receipt> {
         let attempt = |write| async move {
             let visit = Visit { write, ..*self };
@@ -292,7 +297,7 @@ impl Visit<'_> {
         let lacks_conditions = &self.to.lacks_conditions[usize::from(object.is_some())];
         if !lacks_conditions.load(Ordering::Relaxed) {
             match attempt(Write::Over(expected)).await {
-                Err(TransferError::Remote(error)) if may_be_about_condition(&error) => {}
+                Err(TransferError::Remote(error)) if may_be_condition_error(&error) => {}
                 result => return result,
             }
             let now = self.observe(None).await?.object;
@@ -308,7 +313,7 @@ impl Visit<'_> {
 
 /// Returns whether the error may be a refusal of the condition. A body that was damaged or
 /// truncated in transit also gets a 400.
-fn may_be_about_condition(error: &holdfast_s3_client::Error) -> bool {
+fn may_be_condition_error(error: &holdfast_s3_client::Error) -> bool {
     matches!(error.status(), Some(400 | 412 | 501))
         && !matches!(
             error.code(),

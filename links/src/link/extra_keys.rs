@@ -85,7 +85,7 @@ impl Reconciler<'_> {
         {
             return Ok(());
         }
-        self.dispute(ConflictCause::OnlyThere, None, &there)
+        self.conflict_cause(ConflictCause::OnlyThere, None, &there)
             .await
             .map(drop)
     }

@@ -14,21 +14,21 @@ use holdfast_s3::op::MAX_SINGLE_BODY_LEN;
 use holdfast_s3_client::{Body, Request, xml::texts};
 use http::Method;
 
-use super::observe::Observed;
+use super::observe::RemoteObject;
 use super::send::{complete, conditional, encrypted_like};
 use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError, even_parts};
 
 impl Reconciler<'_> {
     /// Makes the destination's object current here; `None` deletes the key. The write queues the key again.
-    pub(super) async fn fetch_current(&mut self, there: Option<&Observed>) -> Result<()> {
+    pub(super) async fn fetch_current(&mut self, there: Option<&RemoteObject>) -> Result<()> {
         let (visit, ours) = (
             self.visit,
             self.versions.last().filter(|it| !it.is_delete_marker),
         );
         let written = match there {
-            Some(there) => visit.write_here(there, ours).await,
-            None => visit.delete_here(ours).await,
+            Some(there) => visit.write_local(there, ours).await,
+            None => visit.delete_local(ours).await,
         };
         let written = written.map_err(|error| {
             TransferError::Refused(format!(
@@ -69,7 +69,7 @@ impl Reconciler<'_> {
 }
 
 impl Visit<'_> {
-    pub(super) fn request_here(&self, method: Method) -> Request {
+    pub(super) fn local_request(&self, method: Method) -> Request {
         let here = self.to.engine.local_remote(self.bucket.bucket.owner);
         here.client.request(method, self.to.name.as_str(), self.key)
     }
@@ -77,7 +77,7 @@ impl Visit<'_> {
     /// Downloads the destination's object. Fails with `Changed` if it has been replaced.
     pub(super) async fn download(
         &self,
-        there: &Observed,
+        there: &RemoteObject,
         range: Option<&Range<u64>>,
     ) -> Result<Body> {
         let range = range.map(|it| {
@@ -97,21 +97,21 @@ impl Visit<'_> {
         Ok(self.to.remote.throttle(response.body))
     }
 
-    async fn delete_here(&self, ours: Option<&Version>) -> Result<Receipt> {
-        let request = conditional(self.request_here(Method::DELETE), ours.map(|it| &*it.etag));
+    async fn delete_local(&self, ours: Option<&Version>) -> Result<Receipt> {
+        let request = conditional(self.local_request(Method::DELETE), ours.map(|it| &*it.etag));
         Ok(Self::receipt_of(&request.send().await?))
     }
 
-    async fn write_here(&self, there: &Observed, ours: Option<&Version>) -> Result<Receipt> {
+    async fn write_local(&self, there: &RemoteObject, ours: Option<&Version>) -> Result<Receipt> {
         if let Some(lock) = &there.description.unknown_lock {
             return Err(TransferError::Refused(format!(
                 "Holdfast can't keep its object lock ({lock}). Copy it with a client, or choose `both`"
             )));
         }
-        let publish = |method| conditional(self.request_here(method), ours.map(|it| &*it.etag));
+        let publish = |method| conditional(self.local_request(method), ours.map(|it| &*it.etag));
         let mut headers =
             self.object_headers(&there.description.stored(), there.receipt.lock, None);
-        headers.extend(self.encryption_here(there, ours).await?);
+        headers.extend(self.local_encryption(there, ours).await?);
         if there.size <= MAX_SINGLE_BODY_LEN {
             let md5 = hex::decode(&there.receipt.etag)
                 .ok()
@@ -126,7 +126,7 @@ impl Visit<'_> {
             ));
         }
         let begun = self
-            .request_here(Method::POST)
+            .local_request(Method::POST)
             .query("uploads", "")
             .headers(headers)
             .send()
@@ -142,7 +142,7 @@ impl Visit<'_> {
             for (number, range) in (1_u32..).zip(even_parts(there.size)) {
                 let body = self.download(there, Some(&range)).await?;
                 let request = self
-                    .request_here(Method::PUT)
+                    .local_request(Method::PUT)
                     .query("partNumber", &number.to_string())
                     .query("uploadId", &upload);
                 parts.push(Self::receipt_of(
@@ -153,7 +153,7 @@ impl Visit<'_> {
         };
         let completed = copy.await;
         if completed.is_err() {
-            self.request_here(Method::DELETE)
+            self.local_request(Method::DELETE)
                 .query("uploadId", &upload)
                 .send()
                 .await?;
@@ -163,9 +163,9 @@ impl Visit<'_> {
 
     /// Returns the encryption headers for the local write. It prefers the KMS key of the replaced
     /// object, then the bucket's default, then SSE-S3.
-    async fn encryption_here(
+    async fn local_encryption(
         &self,
-        there: &Observed,
+        there: &RemoteObject,
         ours: Option<&Version>,
     ) -> Result<Vec<(String, String)>> {
         let encryption = ours.and_then(|it| it.attributes.encryption.as_ref());

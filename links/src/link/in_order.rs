@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::Version;
 
-use super::observe::{Lookup, Observed};
+use super::observe::{HeadResult, RemoteObject};
 use super::visit::{Reconciler, Visit};
 use crate::remote::Result;
 
@@ -26,11 +26,11 @@ impl<'a> Reconciler<'a> {
             return self.keep_seen_receipt().await;
         };
         if self.visit.queued.is_compared {
-            self.forget_lost(&wanted).await?;
+            self.drop_lost_receipts(&wanted).await?;
         }
         let mut there = self.observe_current().await?;
         self.adopt(&wanted, &there).await?;
-        let (overtaken, unsent) = wanted.split_at(self.first_unsent(&wanted));
+        let (skipped, unsent) = wanted.split_at(self.first_unsent(&wanted));
         if unsent.is_empty() {
             self.confirm(last, std::mem::take(&mut there)).await?;
         }
@@ -42,7 +42,7 @@ impl<'a> Reconciler<'a> {
                 break;
             }
         }
-        self.skip_missing(overtaken).await?;
+        self.skip_missing(skipped).await?;
         self.update_all(&wanted).await
     }
 
@@ -68,7 +68,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Compares the versions that have an id there, and removes the receipts of those that are missing.
-    async fn forget_lost(&mut self, wanted: &[&'a Version]) -> Result<()> {
+    async fn drop_lost_receipts(&mut self, wanted: &[&'a Version]) -> Result<()> {
         let (mut lost, mut has_object) = (Vec::new(), false);
         for &version in wanted {
             if !version.is_delete_marker
@@ -92,7 +92,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Gives receipts to the versions that the destination already has.
-    async fn adopt(&mut self, wanted: &[&'a Version], there: &Lookup) -> Result<()> {
+    async fn adopt(&mut self, wanted: &[&'a Version], there: &HeadResult) -> Result<()> {
         let next = wanted.get(self.first_unsent(wanted)).copied();
         self.adopt_in_flight(next, there).await?;
         let has_unknown_versions = match &there.object {
@@ -128,7 +128,7 @@ impl<'a> Reconciler<'a> {
     /// Checks whether the destination's object is a copy of the version before `next`, sent by a
     /// tool, an earlier rule or another site. If so, records it as `SEEN`, so that `next` may
     /// replace it.
-    async fn adopt_predecessor(&mut self, next: &Version, there: &Observed) -> Result<()> {
+    async fn adopt_predecessor(&mut self, next: &Version, there: &RemoteObject) -> Result<()> {
         let older = self.versions.iter().take_while(|it| it.uid != next.uid);
         let previous = older.filter(|it| !it.is_delete_marker).last();
         if let Some(previous) = previous
@@ -147,7 +147,7 @@ impl<'a> Reconciler<'a> {
     pub(super) async fn adopt_in_flight(
         &mut self,
         next: Option<&'a Version>,
-        there: &Lookup,
+        there: &HeadResult,
     ) -> Result<()> {
         let unknown = there.object.as_ref().filter(|it| !self.may_replace(it));
         let (Some(object), Some(sent)) = (unknown, self.receipts.get(&Receipt::IN_FLIGHT)) else {
@@ -218,7 +218,7 @@ impl<'a> Reconciler<'a> {
     pub(super) async fn adopt_current(
         &mut self,
         version: &Version,
-        there: &Observed,
+        there: &RemoteObject,
         known: Option<&Receipt>,
     ) -> Result<()> {
         let mut receipt = there.adopted(known);
@@ -234,13 +234,13 @@ impl<'a> Reconciler<'a> {
         .await
     }
 
-    /// Handles the `overtaken` versions: those that were never sent although a newer one was.
+    /// Handles the `skipped` versions: those that were never sent although a newer one was.
     /// Sending them now would hide the newer one, so they only get a receipt. They are reported if
     /// the destination keeps versions.
-    async fn skip_missing(&mut self, overtaken: &[&Version]) -> Result<()> {
+    async fn skip_missing(&mut self, skipped: &[&Version]) -> Result<()> {
         let keeps_versions = self.receipts.values().any(|it| it.id.is_some());
         let mut changes = Vec::new();
-        for &version in overtaken {
+        for &version in skipped {
             if self
                 .receipts
                 .get(&version.uid)

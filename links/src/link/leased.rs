@@ -12,7 +12,7 @@ use holdfast_s3_client::{Body, Client, Error, Transport};
 use http::{Request, Response};
 use tokio_util::sync::CancellationToken;
 
-pub(super) struct Leased {
+pub(super) struct LeasedTransport {
     pub(super) client: Client,
     /// A metadata handle that is bound to the lease.
     pub(super) lease: Metadata,
@@ -21,7 +21,7 @@ pub(super) struct Leased {
 }
 
 #[boxed]
-impl Transport for Leased {
+impl Transport for LeasedTransport {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
         let (lease, stopping) = (self.lease.clone(), self.stopping.clone());
         let check = move || match lease.may_act() {
@@ -72,7 +72,7 @@ mod tests {
             .unwrap();
         pause();
         let term = Duration::from_secs(15);
-        let leased = Leased {
+        let leased = LeasedTransport {
             client: Client::new(Echo),
             stopping: CancellationToken::new(),
             lease: metadata.under(&Fence::held("links", 1, Instant::now() + term)),

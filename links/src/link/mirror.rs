@@ -25,7 +25,7 @@ use holdfast_metadata::model::{Version, Versioning};
 use uuid::Uuid;
 
 use super::current::ConflictCause;
-use super::observe::{Lookup, Observed};
+use super::observe::{HeadResult, RemoteObject};
 use super::route::OpenRoute;
 use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
@@ -69,20 +69,22 @@ impl<'a> Reconciler<'a> {
         let current = self.versions.last();
         let is_untouched =
             !self.visit.queued.is_changed() && current.is_none_or(Version::is_imported);
-        if is_untouched && self.visit.may_hit_another_key() {
+        if is_untouched && self.visit.may_alias_another_key() {
             return Ok(());
         }
         let there = self.observe_current().await?;
         self.adopt_in_flight(current, &there).await?;
         if let Some(object) = &there.object {
-            self.recognise(current, object).await?;
+            self.accept_if_replaceable(current, object).await?;
         }
         match (
             current.filter(|it| self.receipt_for(it).is_some()),
-            self.obstacle(current, &there, is_untouched),
+            self.find_conflict(current, &there, is_untouched),
         ) {
             (Some(sent), _) => self.confirm(sent, there).await?,
-            (None, Some(dispute)) => drop(self.dispute(dispute, current, &there).await?),
+            (None, Some(conflict_cause)) => {
+                drop(self.conflict_cause(conflict_cause, current, &there).await?)
+            }
             (None, None) => drop(self.send_next(current, &there).await?),
         }
         self.update_all(current.as_slice()).await
@@ -92,10 +94,10 @@ impl<'a> Reconciler<'a> {
     /// yet. Such a version may be older than the source's state in three cases: it was imported and
     /// the source has deleted it since, it was restored here after the loss of a region, or the
     /// source has another object although no client has changed the key here (`is_untouched`).
-    fn obstacle(
+    fn find_conflict(
         &self,
         current: Option<&Version>,
-        there: &Lookup,
+        there: &HeadResult,
         is_untouched: bool,
     ) -> Option<ConflictCause> {
         if there.object.is_none() {
@@ -123,7 +125,11 @@ impl<'a> Reconciler<'a> {
     /// Checks whether the source's object `there` may be replaced, and if so stores it as the
     /// receipt `SEEN`. It may be replaced if it equals the current version here, if clients could
     /// see it through this store, or if a client's change here is later.
-    async fn recognise(&mut self, current: Option<&'a Version>, there: &Observed) -> Result<()> {
+    async fn accept_if_replaceable(
+        &mut self,
+        current: Option<&'a Version>,
+        there: &RemoteObject,
+    ) -> Result<()> {
         let mut base = self.matching_receipt(there);
         // An import without versioning stores `SEEN` without the source's version id. If the ETag
         // matches and the object is no newer than the receipt, add the id now.
@@ -155,7 +161,7 @@ impl<'a> Reconciler<'a> {
     /// Returns whether a client's write or delete here is known to be later than the source's
     /// object. The object must also date from before the *switch*, the moment at which the operator
     /// declared that clients had stopped writing to the source.
-    async fn is_superseded(&self, there: &Observed) -> Result<bool> {
+    async fn is_superseded(&self, there: &RemoteObject) -> Result<bool> {
         let is_about_source =
             |uid: &Uuid| [Receipt::SEEN, Receipt::READ, Receipt::IN_FLIGHT].contains(uid);
         // Once the mirror has sent a version, an unknown object at the source must have been
@@ -182,14 +188,14 @@ impl<'a> Reconciler<'a> {
             .job
             .source
             .superseded_until_ms(changed_ms);
-        self.visit.is_from_before(there, until_ms).await
+        self.visit.predates(there, until_ms).await
     }
 
     /// Returns whether clients of this store could have seen the source's object before they
     /// changed the key. That is so if a client has read it. It is also so if the key has no
     /// receipts and the object is older than the import, because this store has served it from the
     /// import's start.
-    async fn was_visible(&self, there: &Observed) -> Result<bool> {
+    async fn was_visible(&self, there: &RemoteObject) -> Result<bool> {
         if self
             .receipts
             .get(&Receipt::READ)
@@ -203,7 +209,7 @@ impl<'a> Reconciler<'a> {
             return Ok(false);
         }
         match self.visit.to.import_began_ms().await? {
-            Some(at_ms) => self.visit.is_from_before(there, at_ms).await,
+            Some(at_ms) => self.visit.predates(there, at_ms).await,
             None => Ok(false),
         }
     }

@@ -19,7 +19,7 @@ use super::visit::Visit;
 use crate::remote::{Description, Result, TransferError, is_ambiguous};
 
 /// An object at the destination.
-pub(super) struct Observed {
+pub(super) struct RemoteObject {
     /// The object's identity, with its actual tags and lock.
     pub(super) receipt: Receipt,
     pub(super) size: u64,
@@ -29,13 +29,13 @@ pub(super) struct Observed {
 
 /// The response to a HEAD.
 #[derive(Default)]
-pub(super) struct Lookup {
-    pub(super) object: Option<Observed>,
+pub(super) struct HeadResult {
+    pub(super) object: Option<RemoteObject>,
     /// Whether the version is a delete marker. Not every store reports this.
     pub(super) is_marker: bool,
 }
 
-impl Observed {
+impl RemoteObject {
     /// Returns whether the receipt describes the same write as this object, even if the tags or the
     /// lock have changed since.
     pub(super) fn has_receipt(&self, other: &Receipt) -> bool {
@@ -83,9 +83,9 @@ impl Visit<'_> {
     }
 
     /// Looks up the current object, or the version `id`.
-    pub(super) async fn observe(&self, id: Option<&str>) -> Result<Lookup> {
-        if self.may_hit_another_key() {
-            return Ok(Lookup::default());
+    pub(super) async fn observe(&self, id: Option<&str>) -> Result<HeadResult> {
+        if self.may_alias_another_key() {
+            return Ok(HeadResult::default());
         }
         let response = match self.request(Method::HEAD, id).send().await {
             // The id may come from the link's previous address, and be invalid at this destination.
@@ -100,7 +100,7 @@ impl Visit<'_> {
                 }
                 let is_marker = error.status() == Some(405)
                     || error.header("x-amz-delete-marker") == Some("true");
-                return Ok(Lookup {
+                return Ok(HeadResult {
                     object: None,
                     is_marker,
                 });
@@ -130,8 +130,8 @@ impl Visit<'_> {
             .is_none()
             .then(|| digest(&serde_json::json!(headers).to_string()));
         (receipt.tags, receipt.lock) = (attributes.tags, description.lock);
-        Ok(Lookup {
-            object: Some(Observed {
+        Ok(HeadResult {
+            object: Some(RemoteObject {
                 receipt,
                 size,
                 description,
@@ -186,7 +186,7 @@ impl Visit<'_> {
     }
 
     /// Whether the current object was written at or before this time.
-    pub(super) async fn is_from_before(&self, there: &Observed, at_ms: u64) -> Result<bool> {
+    pub(super) async fn predates(&self, there: &RemoteObject, at_ms: u64) -> Result<bool> {
         if there.modified_ms() / 1000 != at_ms / 1000 {
             return Ok(there.modified_ms() < at_ms);
         }
@@ -198,7 +198,7 @@ impl Visit<'_> {
     }
 
     /// Whether the object has the version's bytes and metadata. Tags and locks are not compared.
-    pub(super) async fn is_same(&self, version: &Version, there: &Observed) -> Result<bool> {
+    pub(super) async fn is_same(&self, version: &Version, there: &RemoteObject) -> Result<bool> {
         let (ours, theirs) = (&version.attributes, &there.description);
         let lacks_encryption =
             ours.encryption.is_some() && !theirs.is_encrypted && !version.is_imported();
@@ -227,7 +227,7 @@ impl Visit<'_> {
     }
 
     /// Compares the bytes of both objects, and stops reading at the first difference.
-    async fn has_same_bytes(&self, version: &Version, there: &Observed) -> Result<bool> {
+    async fn has_same_bytes(&self, version: &Version, there: &RemoteObject) -> Result<bool> {
         let mut theirs = self.download(there, None).await?;
         let ours = self
             .owner
@@ -259,7 +259,7 @@ impl Visit<'_> {
             "it is encrypted with a customer's key (SSE-C), which the server does not have"
         } else if self.loses_kms_key(version).await? {
             LOSES_KMS_KEY
-        } else if self.may_hit_another_key() {
+        } else if self.may_alias_another_key() {
             "the destination may take it for another key: it has a backslash, or an empty, `.` or `..` segment"
         } else if is_new && (self.to.route.plan.is_mirror() || self.to.is_minio().await?) {
             return self.check_hides_no_folder().await;
@@ -269,14 +269,14 @@ impl Visit<'_> {
         Err(TransferError::Refused(reason.to_owned()))
     }
 
-    pub(super) fn may_hit_another_key(&self) -> bool {
+    pub(super) fn may_alias_another_key(&self) -> bool {
         !self.to.has_literal_keys && is_ambiguous(self.key)
     }
 
     /// Refuses a key that would hide a folder: MinIO no longer lists `a/b` once it has an object
     /// `a`.
     async fn check_hides_no_folder(&self) -> Result<()> {
-        if self.to.has_literal_keys || self.may_hit_another_key() || self.key.ends_with('/') {
+        if self.to.has_literal_keys || self.may_alias_another_key() || self.key.ends_with('/') {
             return Ok(());
         }
         let (bucket, prefix) = (&self.bucket.bucket, &format!("{}/", self.key));

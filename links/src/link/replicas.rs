@@ -12,7 +12,7 @@ use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::Version;
 
 use super::current::ConflictCause;
-use super::observe::Observed;
+use super::observe::RemoteObject;
 use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
 
@@ -28,7 +28,7 @@ impl<'a> Reconciler<'a> {
             .last()
             .is_some_and(|it| self.receipt_for(it).is_none());
         if is_compared {
-            self.forget_lost_replicas(&wanted).await?;
+            self.drop_lost_replica_receipts(&wanted).await?;
         }
         for &version in &wanted {
             if self.receipt_for(version).is_none() {
@@ -53,7 +53,7 @@ impl<'a> Reconciler<'a> {
 
     /// Removes the receipts of the versions that the destination no longer has, so that they are
     /// sent again.
-    async fn forget_lost_replicas(&mut self, wanted: &[&Version]) -> Result<()> {
+    async fn drop_lost_replica_receipts(&mut self, wanted: &[&Version]) -> Result<()> {
         let mut lost = Vec::new();
         let mut is_older_there = false;
         for &version in wanted {
@@ -152,7 +152,7 @@ impl<'a> Reconciler<'a> {
 
     async fn check_current(&mut self, version: &'a Version) -> Result<()> {
         let there = self.observe_current().await?;
-        let dispute = match &there.object {
+        let conflict_cause = match &there.object {
             None if version.is_delete_marker => return Ok(()),
             None => ConflictCause::DeletedThere,
             Some(object)
@@ -179,13 +179,15 @@ impl<'a> Reconciler<'a> {
             // write arrives.
             Some(_) => ConflictCause::WrittenThere,
         };
-        self.dispute(dispute, Some(version), &there).await.map(drop)
+        self.conflict_cause(conflict_cause, Some(version), &there)
+            .await
+            .map(drop)
     }
 }
 
 /// Returns whether the object has the version's tags and lock. They are kept up to date only on a
 /// replica, so another version with the same bytes may differ.
-fn has_tags_and_lock_of(version: &Version, there: &Observed) -> bool {
+fn has_tags_and_lock_of(version: &Version, there: &RemoteObject) -> bool {
     let (ours, theirs) = (
         &Visit::with_state_of(version, Receipt::default()),
         &there.receipt,
@@ -204,7 +206,7 @@ fn has_tags_and_lock_of(version: &Version, there: &Observed) -> bool {
 impl Visit<'_> {
     /// Returns whether the destination has lost the replica's data. A Holdfast does not forward
     /// replicas, so a replica is `FAILED` there only if it was lost with a region.
-    pub(super) fn has_lost_data(&self, version: &Version, there: &Observed) -> bool {
+    pub(super) fn has_lost_data(&self, version: &Version, there: &RemoteObject) -> bool {
         self.to.origin.is_some()
             && version.replica_origin().is_none()
             && there.replication_status == "FAILED"

@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::leased::Leased;
+use super::leased::LeasedTransport;
 use super::visit::{Visit, Write};
 use crate::Engine;
 use crate::remote::{Remote, Result, TransferError};
@@ -147,7 +147,7 @@ impl OpenRoute {
     ) -> Result<Self> {
         let name = BucketName::parse(&route.name)?;
         let stopping = CancellationToken::new();
-        let mut client = remote.client.in_background().through(Leased {
+        let mut client = remote.client.in_background().through(LeasedTransport {
             stopping: stopping.clone(),
             client: remote.client.clone(),
             lease,
@@ -173,7 +173,7 @@ impl OpenRoute {
         let response = open.probe().await?;
         open.is_holdfast = response.headers.contains_key(REPLICA);
         open.has_literal_keys = open.is_holdfast || is_from_aws(&response.headers);
-        if open.takes_replicas(&response) {
+        if open.accepts_replicas(&response) {
             let origin = open
                 .engine
                 .metadata
@@ -246,7 +246,7 @@ impl OpenRoute {
         Ok(!self.has_literal_keys && *self.is_minio.get_or_try_init(probe).await?)
     }
 
-    fn takes_replicas(&self, probed: &Response) -> bool {
+    fn accepts_replicas(&self, probed: &Response) -> bool {
         probed.header(REPLICA.as_str()) == Some("accepted") && !self.route.plan.is_mirror()
     }
 
@@ -346,7 +346,7 @@ impl OpenRoute {
             Ok(None) => metadata.finish_key(&queued, began_ms).await?,
             Err(_) if self.stopping.is_cancelled() => {}
             Err(error) => {
-                if self.takes_replicas(&self.probe().await?) != self.origin.is_some() {
+                if self.accepts_replicas(&self.probe().await?) != self.origin.is_some() {
                     return Err(TransferError::Refused(
                         "the destination's versioning has changed".to_owned(),
                     ));

@@ -23,13 +23,13 @@ use md5::{Digest, Md5};
 
 use super::visit::{Visit, Write};
 use crate::remote::{
-    Description, PARTS_AT_ONCE, Result, TransferError, encoded_words, even_parts, retrying,
+    CONCURRENT_PARTS, Description, Result, TransferError, encoded_words, even_parts, retrying,
 };
 
 /// A larger object is sent in parts even if it was written whole, so that a broken connection repeats only one.
-const MAX_WHOLE_LEN: u64 = 256 << 20;
+const MAX_SINGLE_PUT_LEN: u64 = 256 << 20;
 /// The pauses before a failed completion is repeated. They are long, because the alternative is to send all parts again.
-const COMPLETION_PAUSES_MS: [u64; 8] = [50, 200, 1000, 2000, 4000, 8000, 15_000, 30_000];
+const COMPLETION_RETRY_MS: [u64; 8] = [50, 200, 1000, 2000, 4000, 8000, 15_000, 30_000];
 
 impl Visit<'_> {
     pub(super) fn receipt_of(response: &Response) -> Receipt {
@@ -59,7 +59,7 @@ impl Visit<'_> {
     }
 
     /// The request that creates `version` at the destination.
-    fn publish(&self, method: Method, version: Option<&Version>) -> Request {
+    fn create_request(&self, method: Method, version: Option<&Version>) -> Request {
         let request = self.request(method, None);
         match self.write {
             Write::Replica => request.headers(version.zip(self.to.origin.as_deref()).map(
@@ -74,7 +74,7 @@ impl Visit<'_> {
 
     pub(super) async fn delete(&self, marker: Option<&Version>) -> Result<Receipt> {
         Ok(Self::receipt_of(
-            &self.publish(Method::DELETE, marker).send().await?,
+            &self.create_request(Method::DELETE, marker).send().await?,
         ))
     }
 
@@ -93,7 +93,7 @@ impl Visit<'_> {
                 Err(error) => error,
             };
             let is_limitation = limitations.learn(&error)
-                || !sent.attributes.tags.is_empty() && self.is_about_tags(&error).await;
+                || !sent.attributes.tags.is_empty() && self.is_caused_by_tags(&error).await;
             if !is_limitation || retries.next().is_none() {
                 return Err(error);
             }
@@ -102,7 +102,7 @@ impl Visit<'_> {
 
     /// Checks with a separate request whether an upload failed because tags are unsupported. A 501
     /// may name no header, and an early refusal of a large body may arrive as a broken connection.
-    async fn is_about_tags(&self, error: &TransferError) -> bool {
+    async fn is_caused_by_tags(&self, error: &TransferError) -> bool {
         matches!(error, TransferError::Remote(it) if it.status() == Some(501) || matches!(it, Error::Connection(_)))
             && self
                 .request(Method::GET, None)
@@ -113,7 +113,7 @@ impl Visit<'_> {
     }
 
     async fn put_once(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
-        let attributes = self.encoded(version.attributes.clone()).await?;
+        let attributes = self.encode_metadata(version.attributes.clone()).await?;
         let mut headers = self.object_headers(&attributes, known_lock(version), class);
         headers.extend(self.encryption_headers(version).await?);
         let mut parts: Vec<_> = match version.parts {
@@ -132,9 +132,11 @@ impl Visit<'_> {
                     .map(|it| it.start..it.start + it.size)
                     .collect()
             }
-            None if version.size > MAX_WHOLE_LEN => even_parts(version.size),
+            None if version.size > MAX_SINGLE_PUT_LEN => even_parts(version.size),
             None => {
-                let request = self.publish(Method::PUT, Some(version)).headers(headers);
+                let request = self
+                    .create_request(Method::PUT, Some(version))
+                    .headers(headers);
                 return Ok(Self::with_state_of(
                     version,
                     self.send_bytes(request, version, 0..version.size).await?,
@@ -185,8 +187,12 @@ impl Visit<'_> {
                 self.send_bytes(request, version, range.clone())
             })
         });
-        let sent: Vec<Receipt> = sent.buffered(PARTS_AT_ONCE).boxed().try_collect().await?;
-        let request = self.publish(Method::POST, Some(version));
+        let sent: Vec<Receipt> = sent
+            .buffered(CONCURRENT_PARTS)
+            .boxed()
+            .try_collect()
+            .await?;
+        let request = self.create_request(Method::POST, Some(version));
         self.complete_with_retries(request.query("uploadId", upload), &sent)
             .await
     }
@@ -194,9 +200,9 @@ impl Visit<'_> {
     /// Completes a multipart upload with retries. An upload can be completed only once, so a retry
     /// adds no version.
     async fn complete_with_retries(&self, request: Request, parts: &[Receipt]) -> Result<Receipt> {
-        for ms in COMPLETION_PAUSES_MS {
+        for ms in COMPLETION_RETRY_MS {
             let error = match complete(request.clone(), parts).await {
-                Err(error) if is_worth_repeating(&error) => error,
+                Err(error) if should_retry(&error) => error,
                 result => return result,
             };
             let pause = tokio::time::sleep(Duration::from_millis(ms));
@@ -208,7 +214,7 @@ impl Visit<'_> {
     }
 
     /// Gives user metadata the form that S3 demands. Holdfast and MinIO store UTF-8 as it is.
-    async fn encoded(&self, mut attributes: Attributes) -> Result<Attributes> {
+    async fn encode_metadata(&self, mut attributes: Attributes) -> Result<Attributes> {
         let is_ascii = attributes.user.values().all(|it| it.is_ascii());
         if !(is_ascii || self.to.is_holdfast || self.to.is_minio().await?) {
             for value in attributes.user.values_mut() {
@@ -388,7 +394,7 @@ pub(super) async fn complete(request: Request, parts: &[Receipt]) -> Result<Rece
 
 /// Returns whether to repeat a failed CompleteMultipartUpload. An invalid response counts, because
 /// a completion that fails after its status 200 may end without an error document.
-fn is_worth_repeating(error: &TransferError) -> bool {
+fn should_retry(error: &TransferError) -> bool {
     error.is_transient() || matches!(error, TransferError::Remote(Error::Invalid(_)))
 }
 

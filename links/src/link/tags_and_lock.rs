@@ -16,7 +16,7 @@ use holdfast_s3_client::Request;
 use http::Method;
 use serde_json::json;
 
-use super::observe::Observed;
+use super::observe::RemoteObject;
 use super::send::send_document;
 use super::visit::{Reconciler, Visit, of_version};
 use crate::remote::Result;
@@ -43,7 +43,7 @@ impl Reconciler<'_> {
         Ok(!self.visit.has_lost_data(version, &there))
     }
 
-    async fn find_sent(&self, version: &Version) -> Result<Option<(Receipt, Observed)>> {
+    async fn find_sent(&self, version: &Version) -> Result<Option<(Receipt, RemoteObject)>> {
         let Some(sent) = self.receipt_for(version) else {
             return Ok(None);
         };
@@ -68,8 +68,7 @@ impl Reconciler<'_> {
                     Some(Visit::with_state_of(version, sent)),
                 )])
                 .await?;
-            } else if self.leaves_out_tags(version) && VersionLock::Known(sent.lock) == version.lock
-            {
+            } else if self.omits_tags(version) && VersionLock::Known(sent.lock) == version.lock {
                 self.leave_out(version, NO_TAGS);
             } else if !version.is_delete_marker && !sent.is_up_to_date(version) {
                 let updated = Box::pin(self.update(version)).await;
@@ -80,7 +79,7 @@ impl Reconciler<'_> {
         Ok(())
     }
 
-    fn leaves_out_tags(&self, version: &Version) -> bool {
+    fn omits_tags(&self, version: &Version) -> bool {
         self.visit.to.lacks_tags() && !version.attributes.tags.is_empty()
     }
 
@@ -101,7 +100,7 @@ impl Reconciler<'_> {
         let (mut pushed, mut disputed) = (Vec::new(), Vec::new());
         for field in [Field::Tags, Field::LegalHold, Field::Retention] {
             let choice = match &there.description.unknown_lock {
-                Some(lock) if field == Field::Retention => self.dispute_lock(version, lock),
+                Some(lock) if field == Field::Retention => self.report_unknown_lock(version, lock),
                 _ => self.decide(field, version, &sent, theirs),
             };
             match choice {
@@ -110,7 +109,7 @@ impl Reconciler<'_> {
                 Some(Choice::There) => {
                     let request = self
                         .visit
-                        .request_here(Method::PUT)
+                        .local_request(Method::PUT)
                         .query("versionId", &version.version_id.0);
                     field.send(request, theirs).await?;
                     field.copy(theirs, &mut ours);
@@ -161,7 +160,7 @@ impl Reconciler<'_> {
     /// Returns whether the tags and lock here may be older than the destination's, even if the
     /// destination matches the receipt. That is so if the version's origin has not sent its change
     /// yet, or if this store's metadata was restored from a backup.
-    async fn may_be_outdated(&self, version: &Version, there: &Observed) -> Result<bool> {
+    async fn may_be_outdated(&self, version: &Version, there: &RemoteObject) -> Result<bool> {
         let is_unsent_there = version.replica_origin().is_some()
             && matches!(&*there.replication_status, "PENDING" | "FAILED");
         let is_other_store = self.visit.to.route.plan.destination.link.is_some();
@@ -198,7 +197,10 @@ impl Reconciler<'_> {
             Field::Retention => state(sent) == unset && !self.visit.to.route.plan.is_mirror(),
         };
         let would_weaken = field == Field::Retention
-            && !is_stronger(active(&ours, now_ms), active(theirs, now_ms));
+            && !is_stronger(
+                active_retention(&ours, now_ms),
+                active_retention(theirs, now_ms),
+            );
         if here == there || would_weaken && (is_own || is_free) {
             return None;
         }
@@ -223,7 +225,7 @@ impl Reconciler<'_> {
 
     /// Reports a lock at the destination that Holdfast does not understand. A new retention could
     /// end that lock, so none is sent.
-    fn dispute_lock(&mut self, version: &Version, lock: &str) -> Option<Choice> {
+    fn report_unknown_lock(&mut self, version: &Version, lock: &str) -> Option<Choice> {
         let ours = Visit::with_state_of(version, Receipt::default());
         // The destination may have applied its default retention.
         if ours.lock.retention.is_none() && !self.visit.to.route.plan.is_mirror() {
@@ -244,7 +246,7 @@ impl Reconciler<'_> {
     async fn save_update(
         &mut self,
         version: &Version,
-        there: &Observed,
+        there: &RemoteObject,
         receipt: Receipt,
     ) -> Result<()> {
         let mut changes = vec![(version.uid, Some(receipt.clone()))];
@@ -265,7 +267,7 @@ impl Field {
         match self {
             Self::Tags => json!(of.tags),
             Self::LegalHold => json!(of.lock.legal_hold == Some(true)),
-            Self::Retention => json!(active(of, now_ms)),
+            Self::Retention => json!(active_retention(of, now_ms)),
         }
     }
 
@@ -325,7 +327,7 @@ impl Field {
 }
 
 /// The retention unless it has expired, in whole seconds as some stores keep it.
-fn active(receipt: &Receipt, now_ms: u64) -> Option<Retention> {
+fn active_retention(receipt: &Receipt, now_ms: u64) -> Option<Retention> {
     let retention = receipt.destination_lock().retention?;
     let until_ms = retention.until_ms / 1000 * 1000;
     (until_ms > now_ms).then_some(Retention {

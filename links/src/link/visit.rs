@@ -98,7 +98,7 @@ impl<'a> Visit<'a> {
             reconciler.skip_accepted().await?;
         }
         if !reconciler.report.has_conflict() {
-            reconciler.forget_deleted().await?;
+            reconciler.drop_deleted_receipts().await?;
         }
         Ok(reason)
     }
@@ -177,7 +177,7 @@ impl<'a> Reconciler<'a> {
         self.save(changes).await
     }
 
-    async fn forget_deleted(&mut self) -> Result<()> {
+    async fn drop_deleted_receipts(&mut self) -> Result<()> {
         let mut changes: Vec<_> = self
             .receipts_of_deleted()
             .into_iter()

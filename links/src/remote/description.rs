@@ -41,7 +41,7 @@ impl Description {
     /// the tags if there are any.
     pub(crate) async fn read(headers: &HeaderMap, get: Request) -> Result<Self> {
         let text = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
-        let (mut known, unknown_lock) = (in_utf8(headers), unknown_lock(headers));
+        let (mut known, unknown_lock) = (to_utf8(headers), unknown_lock(headers));
         // An event hold (a retention that starts with a later event) may have a mode and no date
         // yet. Drop the mode, which is invalid without a date.
         if unknown_lock.is_some() && !known.contains_key(header::OBJECT_LOCK_RETAIN_UNTIL_DATE) {
@@ -78,7 +78,7 @@ impl Description {
             lock,
             is_encrypted: headers.contains_key("x-amz-server-side-encryption"),
             has_server_key: text("x-amz-server-side-encryption") == Some("AES256"),
-            has_kms_key: Self::names_kms(headers),
+            has_kms_key: Self::indicates_kms(headers),
             is_from_aws: is_from_aws(headers),
             unknown_lock,
             checksum,
@@ -87,7 +87,7 @@ impl Description {
     }
 
     /// Whether a response is about an object with SSE-KMS.
-    pub(crate) fn names_kms(headers: &HeaderMap) -> bool {
+    pub(crate) fn indicates_kms(headers: &HeaderMap) -> bool {
         let method = headers.get(header::ENCRYPTION);
         method.is_some_and(|it| it.as_bytes().starts_with(b"aws:kms"))
     }
@@ -106,7 +106,7 @@ impl Description {
     }
 
     /// Returns the object's tags and lock with `etag`, as an import records them.
-    pub(crate) fn seen_with(&self, etag: &str) -> SourceState {
+    pub(crate) fn to_source_state(&self, etag: &str) -> SourceState {
         SourceState {
             etag: etag.to_owned(),
             tags: self.stored().tags,
@@ -157,7 +157,7 @@ fn unknown_lock(headers: &HeaderMap) -> Option<String> {
 
 /// Converts headers that are not UTF-8 from Latin-1, as HTTP clients do. MinIO stores headers as
 /// they were sent.
-fn in_utf8(headers: &HeaderMap) -> HeaderMap {
+fn to_utf8(headers: &HeaderMap) -> HeaderMap {
     let mut headers = headers.clone();
     for value in headers.values_mut() {
         if str::from_utf8(value.as_bytes()).is_err() {

@@ -48,7 +48,7 @@ impl TransferError {
 
     /// Returns whether a client can cause the error while both stores are healthy, by its request
     /// rate or by an unusual request.
-    fn can_be_provoked(&self) -> bool {
+    fn client_can_cause(&self) -> bool {
         let Self::Remote(error) = self else {
             return true;
         };
@@ -130,7 +130,7 @@ impl From<TransferError> for S3Error {
         );
         match error {
             TransferError::Local(error) if error.code() != ErrorCode::IncompleteBody => error,
-            other if other.can_be_provoked() => failed.because(Provoked(other.to_string())),
+            other if other.client_can_cause() => failed.because(Provoked(other.to_string())),
             other => failed.because(other),
         }
     }

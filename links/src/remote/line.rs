@@ -24,10 +24,10 @@ const WINDOW_SECONDS: u64 = 5;
 const BUFFERED_LEN: u64 = 2 << 20;
 /// Stall time after which further transfers may start, because a stalled upload times out only
 /// after minutes.
-const OVERTAKE_AFTER: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_STALL_AFTER: Duration = Duration::from_secs(60);
 const MIN_REPORTED_FAILURES: u32 = 3;
-const FAILURES_REPORTED_FOR: Duration = Duration::from_secs(600);
+const FAILURE_REPORT_TTL: Duration = Duration::from_secs(600);
 
 pub(crate) struct TransferLimiter {
     state: Mutex<State>,
@@ -42,13 +42,13 @@ struct State {
     /// Number of active transfers that have stalled and no longer count against the limit, so that
     /// new ones can start. `generation` is incremented when they are written off, which tells them
     /// from the new ones.
-    overtaken: u64,
+    stalled: u64,
     generation: u64,
     /// The throughput that each transfer should get, in bytes per second.
     share: u64,
     window_began: Instant,
     window_bytes: u64,
-    moved_at: Instant,
+    last_progress: Instant,
     /// Number of failures since the last large transfer that succeeded.
     failures: u32,
     last_failure: Option<(Instant, String)>,
@@ -62,7 +62,7 @@ pub(crate) struct Transfer {
     began: Instant,
     /// Number of leading bytes that are counted only once the transfer has succeeded.
     buffered_len: u64,
-    moved_len: AtomicU64,
+    transferred_len: AtomicU64,
 }
 
 impl TransferLimiter {
@@ -71,12 +71,12 @@ impl TransferLimiter {
             state: Mutex::new(State {
                 active: 0,
                 limit: MIN_TRANSFERS,
-                overtaken: 0,
+                stalled: 0,
                 generation: 0,
                 share: SHARE_BYTES_PER_SECOND,
                 window_began: Instant::now(),
                 window_bytes: 0,
-                moved_at: Instant::now(),
+                last_progress: Instant::now(),
                 failures: 0,
                 last_failure: None,
             }),
@@ -107,38 +107,38 @@ impl TransferLimiter {
             limiter: (len >= MIN_LARGE_BYTES).then(|| Arc::clone(self)),
             began: Instant::now(),
             buffered_len,
-            moved_len: AtomicU64::new(0),
+            transferred_len: AtomicU64::new(0),
         }
     }
 
     /// Returns why large transfers make no progress, if they don't.
     pub(super) fn obstacle(&self) -> Option<String> {
         let state = self.state.lock();
-        if state.active > 0 && state.moved_at.elapsed() >= REPORT_STALL_AFTER {
+        if state.active > 0 && state.last_progress.elapsed() >= REPORT_STALL_AFTER {
             return Some("large transfers have been silent for over a minute".to_owned());
         }
         let (at, cause) = state.last_failure.as_ref()?;
-        (state.failures >= MIN_REPORTED_FAILURES && at.elapsed() < FAILURES_REPORTED_FOR)
+        (state.failures >= MIN_REPORTED_FAILURES && at.elapsed() < FAILURE_REPORT_TTL)
             .then(|| format!("large transfers keep failing ({cause})"))
     }
 }
 
 impl State {
     const fn is_full(&self) -> bool {
-        self.active >= self.limit + self.overtaken
+        self.active >= self.limit + self.stalled
     }
 
     fn try_start(&mut self) -> bool {
-        if self.active == 0 && self.moved_at.elapsed().as_secs() >= WINDOW_SECONDS {
+        if self.active == 0 && self.last_progress.elapsed().as_secs() >= WINDOW_SECONDS {
             (self.window_began, self.window_bytes) = (Instant::now(), 0);
-            self.moved_at = Instant::now();
+            self.last_progress = Instant::now();
         }
         // If nothing has moved for a while, let new transfers start beside the stalled ones. Allow
         // only one such group at a time, because a slow path also looks stalled while its buffers
         // drain.
-        let is_silent = self.moved_at.elapsed() >= OVERTAKE_AFTER;
-        if is_silent && self.is_full() && self.overtaken == 0 {
-            self.overtaken = self.active;
+        let is_silent = self.last_progress.elapsed() >= STALL_TIMEOUT;
+        if is_silent && self.is_full() && self.stalled == 0 {
+            self.stalled = self.active;
             self.generation += 1;
         }
         let may_start = !self.is_full();
@@ -147,7 +147,7 @@ impl State {
     }
 
     fn measure(&mut self, len: u64) {
-        self.moved_at = Instant::now();
+        self.last_progress = Instant::now();
         self.window_bytes += len;
         let seconds = self.window_began.elapsed().as_secs();
         let rate = self.window_bytes / seconds.max(WINDOW_SECONDS);
@@ -183,7 +183,7 @@ impl Transfer {
 
     pub(crate) fn record_bytes(&self, len: usize) {
         let len = len as u64;
-        let total = self.moved_len.fetch_add(len, Ordering::Relaxed) + len;
+        let total = self.transferred_len.fetch_add(len, Ordering::Relaxed) + len;
         self.update(|it| it.measure(len.min(total.saturating_sub(self.buffered_len))));
     }
 
@@ -209,7 +209,7 @@ impl Drop for Transfer {
     fn drop(&mut self) {
         self.update(|it| {
             it.active -= 1;
-            it.overtaken -= u64::from(self.generation != it.generation);
+            it.stalled -= u64::from(self.generation != it.generation);
         });
     }
 }

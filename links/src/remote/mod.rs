@@ -45,7 +45,7 @@ pub(crate) type Result<T> = std::result::Result<T, TransferError>;
 /// A key that should not exist, for requests of which only the error matters.
 pub(crate) const ABSENT_KEY: &str = "holdfast-import-probe";
 /// Parts of one object that are transferred at once.
-pub(crate) const PARTS_AT_ONCE: usize = 4;
+pub(crate) const CONCURRENT_PARTS: usize = 4;
 /// Under a bandwidth limit, transfers take turns in pieces of this size, so that none looks
 /// stalled.
 const THROTTLED_PIECE_LEN: usize = 16 << 10;

@@ -47,7 +47,7 @@ pub enum Signer {
 }
 
 impl Signer {
-    fn named(issuer: &X509Name<'_>) -> Self {
+    fn from_issuer_name(issuer: &X509Name<'_>) -> Self {
         match common_name(issuer).and_then(|name| name.split_once(' ')) {
             Some((ROOT, serial)) => Self::Authority(serial.to_owned()),
             Some((RENEWER, _)) => Self::Renewer,
@@ -97,7 +97,7 @@ impl PeerCertificate {
             serial: hex::encode(parsed.serial()),
             begins,
             ends,
-            signer: Signer::named(fields.issuer()),
+            signer: Signer::from_issuer_name(fields.issuer()),
         })
     }
 

@@ -20,8 +20,8 @@ use zeroize::Zeroizing;
 
 use super::certificate::{CertificateError, PeerCertificate};
 use super::credentials::Expiry;
-use super::refusals::{Cause, Refusals};
-use super::replays::Replays;
+use super::refusals::{Cause, RefusalLog};
+use super::replays::ReplayCache;
 use super::secret::Secrets;
 use super::signature::{self, Stamp};
 use super::tls::TlsProof;
@@ -37,7 +37,7 @@ pub struct PeerIdentity(Arc<Identity>, Expiry);
 #[derive(Debug)]
 struct Identity {
     proof: Proof,
-    refusals: Refusals,
+    refusals: RefusalLog,
 }
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ struct SecretProof {
     me: Peer,
     file: PathBuf,
     loaded: RwLock<LoadedSecrets>,
-    replays: Mutex<Replays>,
+    replays: Mutex<ReplayCache>,
 }
 
 /// The last valid contents of the secret file.
@@ -101,7 +101,7 @@ impl PeerIdentity {
     }
 
     fn new(proof: Proof) -> Self {
-        let refusals = Refusals::default();
+        let refusals = RefusalLog::default();
         Self(Arc::new(Identity { proof, refusals }), Expiry::Enforced)
     }
 
@@ -255,7 +255,7 @@ impl SecretProof {
             me,
             file: file.to_owned(),
             loaded: RwLock::new(loaded),
-            replays: Mutex::new(Replays::since(now_ms())),
+            replays: Mutex::new(ReplayCache::since(now_ms())),
         })
     }
 

@@ -16,7 +16,7 @@ use super::certificate::{CertificateError, day};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Cause {
     #[error("the request has no certificate or signature")]
-    NoProof,
+    NoCredentials,
     #[error("the request's signature is malformed")]
     Malformed,
     #[error(
@@ -72,7 +72,7 @@ pub(super) enum Cause {
 
 /// The rate limit's state, with at most one entry for each kind of cause.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Mutex<HashMap<Discriminant<Cause>, LogThrottle>>);
+pub(super) struct RefusalLog(Mutex<HashMap<Discriminant<Cause>, LogThrottle>>);
 
 #[derive(Debug)]
 struct LogThrottle {
@@ -80,7 +80,7 @@ struct LogThrottle {
     suppressed: u64,
 }
 
-impl Refusals {
+impl RefusalLog {
     /// Logs a refusal, unless one of the same kind was logged recently.
     pub(super) fn log(&self, cause: &Cause, client: Option<SocketAddr>) {
         let Some(suppressed) = self.count(cause) else {
@@ -149,13 +149,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_of_a_kind_is_said_in_ten_seconds_and_the_others_are_counted() {
-        let refusals = Refusals::default();
-        assert_eq!(refusals.count(&Cause::NoProof), Some(0));
-        assert_eq!(refusals.count(&Cause::NoProof), None);
-        assert_eq!(refusals.count(&Cause::NoProof), None);
+        let refusals = RefusalLog::default();
+        assert_eq!(refusals.count(&Cause::NoCredentials), Some(0));
+        assert_eq!(refusals.count(&Cause::NoCredentials), None);
+        assert_eq!(refusals.count(&Cause::NoCredentials), None);
         assert_eq!(refusals.count(&Cause::Malformed), Some(0));
         tokio::time::advance(LOG_INTERVAL).await;
-        assert_eq!(refusals.count(&Cause::NoProof), Some(2));
+        assert_eq!(refusals.count(&Cause::NoCredentials), Some(2));
         assert_eq!(refusals.count(&Cause::Malformed), Some(0));
     }
 }

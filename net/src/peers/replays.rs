@@ -12,14 +12,14 @@ use super::signature::Stamp;
 
 /// The requests that were admitted since the floor.
 #[derive(Debug)]
-pub(super) struct Replays {
+pub(super) struct ReplayCache {
     floor_ms: u64,
     /// The time and nonce of each request.
     seen: BTreeSet<(u64, u64)>,
     max_seen: usize,
 }
 
-impl Replays {
+impl ReplayCache {
     pub(super) fn since(now_ms: u64) -> Self {
         Self {
             floor_ms: now_ms,
@@ -44,13 +44,13 @@ impl Replays {
         if !self.seen.insert((time_ms, stamp.nonce)) {
             return Err(Cause::Replayed(stamp.from.clone()));
         }
-        self.forget(time_ms);
+        self.prune(time_ms);
         Ok(())
     }
 
     /// Raises the floor after a request with the time `admitted_ms`, and drops the requests below
     /// it.
-    fn forget(&mut self, admitted_ms: u64) {
+    fn prune(&mut self, admitted_ms: u64) {
         // One sender's clock may be a window ahead, and another's a window behind.
         let floor_ms = admitted_ms.saturating_sub(2 * WINDOW_MS);
         self.floor_ms = self.floor_ms.max(floor_ms);
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_request_is_admitted_once_and_never_after_its_window() {
-        let mut replays = Replays::since(START);
+        let mut replays = ReplayCache::since(START);
         let request = stamp(START + 5, 1);
         assert!(replays.admit(&request, START + 6).is_ok());
         for now_ms in [START + 6, START + 5 + WINDOW_MS, START + 6 + WINDOW_MS] {
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn clocks_may_differ_by_a_minute() {
-        let mut replays = Replays::since(START);
+        let mut replays = ReplayCache::since(START);
         let now_ms = START + 10 * WINDOW_MS;
         assert!(replays.admit(&stamp(now_ms + WINDOW_MS, 1), now_ms).is_ok());
         assert!(replays.admit(&stamp(now_ms - WINDOW_MS, 2), now_ms).is_ok());
@@ -111,14 +111,14 @@ mod tests {
 
     #[test]
     fn what_an_earlier_process_may_have_seen_is_refused() {
-        let mut replays = Replays::since(START);
+        let mut replays = ReplayCache::since(START);
         let refused = replays.admit(&stamp(START - 1, 1), START + 1).unwrap_err();
         assert!(matches!(refused, Cause::TooOld(_)), "{refused}");
     }
 
     #[test]
     fn a_clock_that_goes_back_brings_no_request_back() {
-        let mut replays = Replays::since(START);
+        let mut replays = ReplayCache::since(START);
         let request = stamp(START, 1);
         assert!(replays.admit(&request, START).is_ok());
         let later_ms = START + 10 * WINDOW_MS;
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn memory_that_is_full_forgets_no_request_that_could_come_again() {
-        let mut replays = Replays::since(START);
+        let mut replays = ReplayCache::since(START);
         replays.max_seen = 3;
         for nonce in 0..10 {
             assert!(replays.admit(&stamp(START + nonce, nonce), START).is_ok());

@@ -47,10 +47,10 @@ pub(super) fn sign(head: &mut Parts, key: &NodeKey, node: &str, stamp: &Stamp) {
 pub(super) fn check(head: &Parts, keys: &[NodeKey], node: &str) -> Result<Stamp, Cause> {
     let mut values = head.headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else {
-        return Err(Cause::NoProof);
+        return Err(Cause::NoCredentials);
     };
     let value = value.to_str().ok().and_then(|it| it.strip_prefix(SCHEME));
-    let (stamp, signature) = parse(value.ok_or(Cause::NoProof)?).ok_or(Cause::Malformed)?;
+    let (stamp, signature) = parse(value.ok_or(Cause::NoCredentials)?).ok_or(Cause::Malformed)?;
     let verifies = |key| {
         let mac = mac(head, key, node, &stamp);
         mac.verify_slice(&signature).is_ok()
@@ -109,11 +109,11 @@ fn covered_headers(head: &Parts) -> Vec<(&HeaderName, &HeaderValue)> {
     let mut covered: Vec<_> = head
         .headers
         .iter()
-        .filter(|(name, _)| name.as_str().starts_with(COVERED))
+        .filter(|(name, _)| name.as_str().starts_with(SIGNED_PREFIX))
         .collect();
     covered.sort_by_key(|(name, _)| name.as_str());
     covered
 }
 
 const SCHEME: &str = "holdfast-1 ";
-const COVERED: &str = "holdfast-";
+const SIGNED_PREFIX: &str = "holdfast-";

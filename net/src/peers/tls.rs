@@ -117,7 +117,7 @@ impl TlsProof {
 
     pub(super) fn admit(&self, head: &Parts) -> Result<Peer, Cause> {
         let presented = head.extensions.get::<Arc<ClientCertificates>>();
-        let presented = presented.ok_or(Cause::NoProof)?;
+        let presented = presented.ok_or(Cause::NoCredentials)?;
         // Read the generation before the credentials. If they change in between, the only cost is
         // another validation.
         let generation = self.generation();
@@ -128,7 +128,8 @@ impl TlsProof {
         {
             return Ok(peer.clone());
         }
-        let (certificate, intermediates) = presented.chain.split_first().ok_or(Cause::NoProof)?;
+        let (certificate, intermediates) =
+            presented.chain.split_first().ok_or(Cause::NoCredentials)?;
         let usage = KeyUsage::client_auth();
         let credentials = self.credentials();
         let (peer, certificate) =

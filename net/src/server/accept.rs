@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::activity::Activity;
 use super::connection::{self, Shared};
-use super::dates::Dates;
+use super::dates::DateCache;
 use super::freezes;
 use super::limits::counts::{Connections, Requests};
 use super::limits::reserve::Reserve;
@@ -77,7 +77,7 @@ pub async fn serve<S: HttpService>(
         refusal_permits: Arc::new(Semaphore::new(MAX_REFUSED_CONNECTIONS)),
         kept_buffers: Arc::new(Semaphore::new(limits.max_kept_buffers)),
         streams: Arc::new(Semaphore::new(limits.max_streams())),
-        dates: Dates::new(),
+        dates: DateCache::new(),
         service,
         limits,
         transport,

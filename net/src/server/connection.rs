@@ -34,7 +34,7 @@ use super::activity::{Activity, TimeoutCheck};
 use super::body::request::{BodyState, RequestBody};
 use super::body::response::ResponseBody;
 use super::body::splice::Splicer;
-use super::dates::Dates;
+use super::dates::DateCache;
 use super::exchange::{Exchange, RequestSlots};
 use super::freezes::ArrivedAt;
 use super::head;
@@ -65,7 +65,7 @@ pub(super) struct Shared<S> {
     pub(super) refusal_permits: Arc<Semaphore>,
     pub(super) kept_buffers: Arc<Semaphore>,
     pub(super) streams: Arc<Semaphore>,
-    pub(super) dates: Dates,
+    pub(super) dates: DateCache,
     /// Tells connections to finish their requests and then close.
     pub(super) stop: CancellationToken,
     /// Whether `stop` is cancelled, for requests to read without its lock.

@@ -12,18 +12,18 @@ use parking_lot::Mutex;
 
 /// Caches the formatted date, which changes once a second.
 #[derive(Debug)]
-pub(super) struct Dates(Mutex<Formatted>);
+pub(super) struct DateCache(Mutex<FormattedDate>);
 
 #[derive(Debug)]
-struct Formatted {
+struct FormattedDate {
     /// Seconds since 1970.
     second: u64,
     date: HeaderValue,
 }
 
-impl Dates {
+impl DateCache {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Formatted::new(0)))
+        Self(Mutex::new(FormattedDate::new(0)))
     }
 
     /// Returns the `Date` for a response that is sent at `now`.
@@ -31,13 +31,13 @@ impl Dates {
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut latest = self.0.lock();
         if latest.second != second {
-            *latest = Formatted::new(second);
+            *latest = FormattedDate::new(second);
         }
         latest.date.clone()
     }
 }
 
-impl Formatted {
+impl FormattedDate {
     fn new(second: u64) -> Self {
         let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second));
         let date = HeaderValue::try_from(date).expect("a date is ASCII");
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn it_is_the_time_of_day_also_after_the_clock_went_back() {
-        let dates = Dates::new();
+        let dates = DateCache::new();
         let noon = UNIX_EPOCH + Duration::from_secs(784_122_720);
         let hour = Duration::from_secs(3600);
         for (now, date) in [

@@ -20,7 +20,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// A longer time without a tick is a freeze.
 const MIN_FREEZE: Duration = Duration::from_secs(1);
 /// How long a process takes to read the requests that arrived while it was frozen.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
 /// This time and the next two are milliseconds since [`STARTED`]. Only the ticking thread writes
 /// them. A `FREEZE_END` of 0 means that there was no freeze.
@@ -78,16 +78,16 @@ pub fn freeze_within(recent: Duration) -> Option<Duration> {
 
 /// When a socket's next bytes arrived, if the process was just frozen.
 pub(super) fn arrival_of_input(stream: &TcpStream) -> Option<Instant> {
-    let frozen = freeze_within(CATCH_UP)?;
+    let frozen = freeze_within(CATCH_UP_TIME)?;
     // The kernel's timestamp is wall-clock time, and the clock may have been set since. So cap the
     // age at the time since the freeze began.
-    let unread = unread_for(stream).map_or(frozen, |it| it.min(frozen));
+    let unread = unread_age(stream).map_or(frozen, |it| it.min(frozen));
     Instant::now().checked_sub(unread)
 }
 
 /// Returns how long the socket's next bytes have been waiting, or `None` if the kernel has no
 /// timestamp.
-fn unread_for(stream: &TcpStream) -> Option<Duration> {
+fn unread_age(stream: &TcpStream) -> Option<Duration> {
     let (mut byte, mut control) = ([0], nix::cmsg_space!(TimeSpec));
     let mut buffers = [IoSliceMut::new(&mut byte)];
     let (socket, flags) = (stream.as_raw_fd(), MsgFlags::MSG_PEEK);

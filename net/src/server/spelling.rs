@@ -54,14 +54,18 @@ const RARE_LINES: &str = "\
 thread_local! {
     // Each thread has its own templates. Cloning one increments a reference count for each name,
     // and threads would contend for shared counts.
-    static USUAL: Extensions = parse_template(USUAL_LINES);
-    static ALL: Extensions = parse_template(&[USUAL_LINES, RARE_LINES].concat());
+    static USUAL_TEMPLATE: Extensions = parse_template(USUAL_LINES);
+    static FULL_TEMPLATE: Extensions = parse_template(&[USUAL_LINES, RARE_LINES].concat());
 }
 
 /// Makes hyper write the names of this response as AWS does.
 pub(super) fn spell_as_aws<B>(response: &mut Response<B>) {
     let has_only_usual_names = response.headers().keys().all(is_usual);
-    let template = if has_only_usual_names { &USUAL } else { &ALL };
+    let template = if has_only_usual_names {
+        &USUAL_TEMPLATE
+    } else {
+        &FULL_TEMPLATE
+    };
     response
         .extensions_mut()
         .extend(template.with(Extensions::clone));

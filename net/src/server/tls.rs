@@ -363,14 +363,14 @@ fn now_ms() -> u64 {
 
 /// Prefers AES-128, as S3 does: every byte passes through the cipher, and it has 10 rounds where AES-256 has 14.
 pub(crate) fn provider() -> CryptoProvider {
-    const PREFERRED: [CipherSuite; 3] = [
+    const PREFERRED_SUITES: [CipherSuite; 3] = [
         CipherSuite::TLS13_AES_128_GCM_SHA256,
         CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
         CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
     ];
     let mut provider = crate::wire::crypto_provider();
     let suites = &mut provider.cipher_suites;
-    suites.sort_by_key(|it| !PREFERRED.contains(&it.suite()));
+    suites.sort_by_key(|it| !PREFERRED_SUITES.contains(&it.suite()));
     // Leave out the slow P-384, because rustls would choose it whenever both sides have it,
     // whatever their order.
     let groups = &mut provider.kx_groups;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_s3::route::{Entry, Level, OPERATIONS, Verb, WORDS};
+use holdfast_s3::route::{Entry, Level, OPERATIONS, SUBRESOURCES, Verb};
 
 use crate::support::client::Call;
 
@@ -31,7 +31,7 @@ pub(crate) fn name_of(call: &Call) -> &'static str {
         _ => Level::Bucket,
     };
     let words = call.query.iter().map(|(name, _)| name.as_str());
-    let words: BTreeSet<&str> = words.filter(|word| WORDS.contains(word)).collect();
+    let words: BTreeSet<&str> = words.filter(|word| SUBRESOURCES.contains(word)).collect();
     let copies = call
         .headers
         .iter()

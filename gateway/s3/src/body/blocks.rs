@@ -13,7 +13,7 @@ const BLOCK_LEN: usize = Layout::DEFAULT_BLOCK_LEN as usize;
 /// Assembles the pieces of a body into blocks.
 pub(super) struct Blocks {
     /// Number of full blocks still to fill. The bytes after them are passed through unchanged.
-    left: u64,
+    blocks_left: u64,
     /// Bytes that were pushed and not yet consumed.
     piece: Bytes,
     block: Option<Buffer>,
@@ -24,7 +24,7 @@ impl Blocks {
     /// Creates the assembler for a body of `len` bytes.
     pub(super) const fn new(len: u64) -> Self {
         Self {
-            left: len / BLOCK_LEN as u64,
+            blocks_left: len / BLOCK_LEN as u64,
             piece: Bytes::new(),
             block: None,
             filled: 0,
@@ -42,7 +42,7 @@ impl Blocks {
     pub(super) fn pop(&mut self) -> Option<Bytes> {
         // Take the piece, because even an empty remainder would prevent reuse of the read buffer.
         let mut piece = Some(std::mem::take(&mut self.piece)).filter(|it| !it.is_empty())?;
-        if self.left == 0 {
+        if self.blocks_left == 0 {
             return Some(piece);
         }
         let block = self.block.get_or_insert_with(|| Buffer::new(BLOCK_LEN));
@@ -52,7 +52,7 @@ impl Blocks {
         if self.filled < BLOCK_LEN {
             return None;
         }
-        (self.piece, self.filled, self.left) = (piece, 0, self.left - 1);
+        (self.piece, self.filled, self.blocks_left) = (piece, 0, self.blocks_left - 1);
         self.block.take().map(Buffer::freeze)
     }
 }

@@ -19,5 +19,5 @@ mod tests;
 mod trailer;
 
 pub use digest::BodyHasher;
-pub(crate) use reader::broken;
+pub(crate) use reader::body_error;
 pub use reader::{object_body, read_small, streamed_body};

@@ -75,7 +75,7 @@ where
     };
     let mut reader = BodyReader::new(framing, payload, claims, DigestSlot::new(), raw)?;
     // Without a declared length the last piece can't be recognised, so none is withheld.
-    reader.left = u64::MAX;
+    reader.unhashed_len = u64::MAX;
     if let Some(work) = &mut reader.work {
         work.decoder = Decoder::OpenEnded { len: 0 };
     }
@@ -125,9 +125,9 @@ struct BodyReader {
     /// Input that is not decoded yet.
     input: Bytes,
     /// Number of body bytes not yet hashed.
-    left: u64,
+    unhashed_len: u64,
     /// The body's last piece, which is withheld until the end has been verified.
-    held: Option<Bytes>,
+    withheld: Option<Bytes>,
     slot: DigestSlot,
     /// `None` once the end has been verified.
     work: Option<Verification>,
@@ -180,8 +180,8 @@ impl BodyReader {
         Ok(Self {
             raw: Box::pin(raw),
             input: Bytes::new(),
-            left: len,
-            held: None,
+            unhashed_len: len,
+            withheld: None,
             slot,
             work,
         })
@@ -205,11 +205,11 @@ impl BodyReader {
             if let Some(piece) = work.blocks.pop() {
                 work.hasher.update(&piece).await;
                 // The decoder never returns more than the declared length.
-                self.left -= piece.len() as u64;
-                if self.left > 0 {
+                self.unhashed_len -= piece.len() as u64;
+                if self.unhashed_len > 0 {
                     return Ok(Some(piece));
                 }
-                self.held = Some(piece);
+                self.withheld = Some(piece);
                 continue;
             }
             if let Some(piece) = work.decoder.decode(&mut self.input)? {
@@ -221,12 +221,12 @@ impl BodyReader {
             match self.raw.frame().await {
                 // HTTP trailers are ignored.
                 Some(frame) => {
-                    self.input = frame.map_err(broken)?.into_data().unwrap_or_default();
+                    self.input = frame.map_err(body_error)?.into_data().unwrap_or_default();
                 }
                 None => self.finish().await?,
             }
         }
-        Ok(self.held.take())
+        Ok(self.withheld.take())
     }
 
     async fn finish(&mut self) -> Result<(), S3Error> {
@@ -281,7 +281,7 @@ impl Decoder {
     }
 }
 
-pub(crate) fn broken(error: BodyError) -> S3Error {
+pub(crate) fn body_error(error: BodyError) -> S3Error {
     let code = match &error {
         BodyError::TooSlow { .. } => ErrorCode::RequestTimeout,
         BodyError::Broken(_) => ErrorCode::IncompleteBody,

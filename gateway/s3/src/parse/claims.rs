@@ -54,7 +54,7 @@ fn content_md5(headers: &Headers) -> Result<Option<[u8; 16]>, S3Error> {
 fn checksum_claim(headers: &Headers) -> Result<ChecksumClaim, S3Error> {
     let named = named_algorithm(headers)?;
     let claim = match (value(headers)?, trailer(headers)?) {
-        (Some(_), Some(_)) => return Err(several()),
+        (Some(_), Some(_)) => return Err(multiple_checksums()),
         (Some(value), None) => ChecksumClaim::Value(value),
         (None, Some(algorithm)) => ChecksumClaim::Trailer(algorithm),
         (None, None) => ChecksumClaim::None,
@@ -81,7 +81,7 @@ fn value(headers: &Headers) -> Result<Option<Checksum>, S3Error> {
         if let Some(text) = headers.get(&algorithm.header())?
             && found.replace(Checksum::parse(algorithm, text)?).is_some()
         {
-            return Err(several());
+            return Err(multiple_checksums());
         }
     }
     Ok(found)
@@ -103,7 +103,7 @@ fn trailer(headers: &Headers) -> Result<Option<ChecksumAlgorithm>, S3Error> {
             S3Error::invalid_request(message)
         })?;
         if found.replace(algorithm).is_some() {
-            return Err(several());
+            return Err(multiple_checksums());
         }
     }
     Ok(found)
@@ -139,7 +139,7 @@ pub(super) fn algorithm(header: &str, text: &str) -> Result<ChecksumAlgorithm, S
     })
 }
 
-pub(super) fn several() -> S3Error {
+pub(super) fn multiple_checksums() -> S3Error {
     S3Error::invalid_request(
         "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.",
     )

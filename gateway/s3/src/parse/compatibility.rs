@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::address::Addressing;
 use crate::error::ErrorCode;
-use crate::route::{Entry, Level, OPERATIONS, Verb, WORDS};
+use crate::route::{Entry, Level, OPERATIONS, SUBRESOURCES, Verb};
 
 const MODEL: &str = include_str!("compatibility/model.txt");
 
@@ -477,5 +477,5 @@ fn the_page_has_the_words_that_choose_an_operation() {
     let (_, words) = page.split_once("\n<!-- words -->\n").unwrap();
     let words = words.split("\n\n").next().unwrap();
     let found: BTreeSet<&str> = words.split('`').skip(1).step_by(2).collect();
-    assert_eq!(found, WORDS.iter().copied().collect());
+    assert_eq!(found, SUBRESOURCES.iter().copied().collect());
 }

@@ -82,18 +82,18 @@ pub(super) fn copy_source(headers: &Headers) -> Result<ReadConditions, S3Error> 
             Comparison::Weak,
         )?,
         if_modified_since: headers.date(&header::COPY_SOURCE_IF_MODIFIED_SINCE)?,
-        if_unmodified_since: headers.deciding_date(&header::COPY_SOURCE_IF_UNMODIFIED_SINCE)?,
+        if_unmodified_since: headers.strict_date(&header::COPY_SOURCE_IF_UNMODIFIED_SINCE)?,
         if_range: None,
     })
 }
 
 /// Parses the condition of a write or a delete.
-pub(super) fn publish(headers: &Headers) -> Result<WriteCondition, S3Error> {
+pub(super) fn write_condition(headers: &Headers) -> Result<WriteCondition, S3Error> {
     let if_match = tags(headers, &IF_MATCH, Comparison::Strong)?;
     let if_none_match = tags(headers, &IF_NONE_MATCH, Comparison::Weak)?;
     let if_unmodified_since = match if_match {
         Some(_) => None,
-        None => headers.deciding_date(&IF_UNMODIFIED_SINCE)?,
+        None => headers.strict_date(&IF_UNMODIFIED_SINCE)?,
     };
     Ok(match (if_match, if_none_match, if_unmodified_since) {
         (None, None, None) => WriteCondition::Always,

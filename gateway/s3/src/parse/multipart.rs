@@ -1,6 +1,6 @@
 //! Parses the operations on multipart uploads.
 
-use super::claims::{algorithm, body_claims, several};
+use super::claims::{algorithm, body_claims, multiple_checksums};
 use super::object::{copy_source, storage_class, tagged_attributes};
 use super::{BodyUse, FromRequest, Request, acl, conditions, encryption, object_lock};
 use crate::error::S3Error;
@@ -137,7 +137,7 @@ impl FromRequest for CompleteMultipartUploadInput {
             key: request.key()?,
             upload_id: upload_id(request)?,
             parts: complete_multipart_upload(request.document)?,
-            condition: conditions::publish(request.headers)?,
+            condition: conditions::write_condition(request.headers)?,
             checksum: object_checksum(request)?,
             checksum_type: checksum_type(request)?,
             object_len: object_len(request)?,
@@ -156,7 +156,7 @@ fn object_checksum(request: &Request<'_>) -> Result<Option<ObjectChecksum>, S3Er
                 .replace(ObjectChecksum::parse(algorithm, text)?)
                 .is_some()
         {
-            return Err(several());
+            return Err(multiple_checksums());
         }
     }
     Ok(found)

@@ -30,7 +30,7 @@ impl FromRequest for PutObjectInput {
             key: request.key()?,
             attributes: tagged_attributes(request.headers)?,
             storage_class: storage_class(request.headers)?,
-            condition: conditions::publish(request.headers)?,
+            condition: conditions::write_condition(request.headers)?,
             claims: body_claims(request.headers)?,
             lock: object_lock::from_headers(request.headers)?,
             encryption: encryption::of_write(request.headers)?,
@@ -207,7 +207,7 @@ impl FromRequest for DeleteObjectInput {
             bucket: request.bucket()?,
             key: request.key()?,
             version_id: request.version_id()?,
-            condition: conditions::publish(request.headers)?,
+            condition: conditions::write_condition(request.headers)?,
             bypass: object_lock::bypass(request.headers)?,
         })
     }
@@ -242,7 +242,7 @@ impl FromRequest for CopyObjectInput {
                 Some(text) => Some(algorithm(header::CHECKSUM_ALGORITHM.as_str(), text)?),
                 None => None,
             },
-            condition: conditions::publish(headers)?,
+            condition: conditions::write_condition(headers)?,
             lock: object_lock::from_headers(headers)?,
             acl: acl::from_headers(headers)?,
             website_redirect_location: redirect_location(headers)?,

@@ -88,8 +88,8 @@ fn conditions(
     Ok(ReadConditions {
         if_match: tags(headers, &matches, Comparison::Strong)?,
         if_none_match: tags(headers, &none_matches, Comparison::Weak)?,
-        if_modified_since: headers.deciding_date(&modified)?,
-        if_unmodified_since: headers.deciding_date(&unmodified)?,
+        if_modified_since: headers.strict_date(&modified)?,
+        if_unmodified_since: headers.strict_date(&unmodified)?,
         if_range: None,
     })
 }

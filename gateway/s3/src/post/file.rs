@@ -31,8 +31,8 @@ pub fn file_body(
     let file = File {
         reader,
         hasher: Some(BodyHasher::new(claims, PayloadMode::Unsigned)),
-        held: None,
-        taken: 0,
+        withheld: None,
+        read_len: 0,
         len,
         padding: 0,
         size,
@@ -52,8 +52,8 @@ struct File {
     reader: FormReader,
     /// `None` once the end has been verified.
     hasher: Option<BodyHasher>,
-    held: Option<Bytes>,
-    taken: u64,
+    withheld: Option<Bytes>,
+    read_len: u64,
     len: u64,
     padding: u64,
     size: Option<SizeRange>,
@@ -68,15 +68,15 @@ impl File {
                 break;
             };
             hasher.update(&piece).await;
-            self.taken += piece.len() as u64;
-            if let Some(size) = self.size.filter(|size| self.taken > size.max) {
+            self.read_len += piece.len() as u64;
+            if let Some(size) = self.size.filter(|size| self.read_len > size.max) {
                 return Err(size.too_large());
             }
-            if let Some(ready) = self.held.replace(piece) {
+            if let Some(ready) = self.withheld.replace(piece) {
                 return Ok(Some(ready));
             }
         }
-        if let Some(last) = self.held.take() {
+        if let Some(last) = self.withheld.take() {
             return Ok(Some(last));
         }
         let zeros = self.padding.min(ZEROS.len() as u64);
@@ -85,10 +85,10 @@ impl File {
     }
 
     async fn finish(&mut self) -> Result<(), S3Error> {
-        if let Some(size) = self.size.filter(|size| self.taken < size.min) {
-            return Err(size.too_small(self.taken));
+        if let Some(size) = self.size.filter(|size| self.read_len < size.min) {
+            return Err(size.too_small(self.read_len));
         }
-        self.padding = self.len.checked_sub(self.taken).ok_or_else(malformed)?;
+        self.padding = self.len.checked_sub(self.read_len).ok_or_else(malformed)?;
         if let Some(hasher) = self.hasher.take() {
             self.slot.fill(hasher.finish(None).await?);
         }

@@ -14,7 +14,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 
 use super::malformed;
-use crate::body::broken;
+use crate::body::body_error;
 use crate::error::{ErrorCode, S3Error};
 
 /// Maximum bytes of a form before its file: AWS's 20 KiB of fields, plus their framing.
@@ -24,7 +24,7 @@ pub(super) const MAX_FIELDS_LEN: usize = 20 << 10;
 /// Maximum number of fields.
 pub(super) const MAX_FIELDS: usize = 100;
 /// Maximum bytes after the file. That allows a submit button, but not another upload.
-pub(super) const MAX_BEHIND_FILE: u64 = 64 << 10;
+pub(super) const MAX_AFTER_FILE: u64 = 64 << 10;
 /// Maximum length of a boundary, from RFC 2046.
 const MAX_BOUNDARY: usize = 70;
 
@@ -108,10 +108,10 @@ impl FormReader {
         let mut fields = Vec::new();
         let mut fields_len = 0;
         // No data may precede the first delimiter.
-        if !self.until_delimiter(&mut read).await?.is_empty() {
+        if !self.read_until_delimiter(&mut read).await?.is_empty() {
             return Err(malformed());
         }
-        while self.another_part(&mut read).await? {
+        while self.has_another_part(&mut read).await? {
             let head = self.part_head(&mut read).await?;
             if head.name.eq_ignore_ascii_case("file") {
                 let filename = head.filename.unwrap_or_default();
@@ -119,7 +119,7 @@ impl FormReader {
                 let filename = filename[from..].to_owned();
                 return Ok((fields, FilePart { filename }));
             }
-            let value = self.until_delimiter(&mut read).await?;
+            let value = self.read_until_delimiter(&mut read).await?;
             let value = String::from_utf8(value.to_vec()).map_err(|_| malformed())?;
             fields_len += head.name.len() + value.len();
             if fields_len > MAX_FIELDS_LEN || fields.len() >= MAX_FIELDS {
@@ -161,22 +161,22 @@ impl FormReader {
                 PatternMatch::Nowhere if !self.buffer.is_empty() => {
                     return Ok(Some(self.buffer.split().freeze()));
                 }
-                _ => self.more().await?,
+                _ => self.read_more().await?,
             }
         }
     }
 
     /// Reads the rest of the form after the file. Any further fields are ignored.
     async fn end(&mut self) -> Result<(), S3Error> {
-        if self.buffer.len() as u64 + self.unread_len > MAX_BEHIND_FILE {
+        if self.buffer.len() as u64 + self.unread_len > MAX_AFTER_FILE {
             return Err(malformed());
         }
         while self.unread_len > 0 {
-            self.more().await?;
+            self.read_more().await?;
         }
         if let Some(frame) = self.raw.frame().await
             && frame
-                .map_err(broken)?
+                .map_err(body_error)?
                 .into_data()
                 .is_ok_and(|data| !data.is_empty())
         {
@@ -195,12 +195,12 @@ impl FormReader {
     }
 
     /// Returns the bytes before the next delimiter, and consumes the delimiter.
-    async fn until_delimiter(&mut self, read: &mut usize) -> Result<Bytes, S3Error> {
-        self.until(&self.delimiter.clone(), read).await
+    async fn read_until_delimiter(&mut self, read: &mut usize) -> Result<Bytes, S3Error> {
+        self.read_until(&self.delimiter.clone(), read).await
     }
 
     /// Returns the bytes before `end`, and consumes `end`.
-    async fn until(&mut self, end: &[u8], read: &mut usize) -> Result<Bytes, S3Error> {
+    async fn read_until(&mut self, end: &[u8], read: &mut usize) -> Result<Bytes, S3Error> {
         // Searching from the start after each small piece would take quadratic time.
         let mut searched = 0;
         loop {
@@ -214,15 +214,15 @@ impl FormReader {
                 PatternMatch::MayBeginAt(at) => searched += at,
                 PatternMatch::Nowhere => searched = self.buffer.len(),
             }
-            self.more_fields(*read).await?;
+            self.read_more_fields(*read).await?;
         }
     }
 
     /// Returns whether the last delimiter is followed by another part, as opposed to the form's
     /// end.
-    async fn another_part(&mut self, read: &mut usize) -> Result<bool, S3Error> {
+    async fn has_another_part(&mut self, read: &mut usize) -> Result<bool, S3Error> {
         while self.buffer.len() < 2 {
-            self.more_fields(*read).await?;
+            self.read_more_fields(*read).await?;
         }
         let next = self.buffer.split_to(2);
         self.count(read, 2)?;
@@ -234,7 +234,7 @@ impl FormReader {
     }
 
     async fn part_head(&mut self, read: &mut usize) -> Result<PartHead, S3Error> {
-        part_head(&self.until(b"\r\n\r\n", read).await?).ok_or_else(malformed)
+        part_head(&self.read_until(b"\r\n\r\n", read).await?).ok_or_else(malformed)
     }
 
     fn count(&self, read: &mut usize, len: usize) -> Result<(), S3Error> {
@@ -246,21 +246,21 @@ impl FormReader {
     }
 
     /// Reads more input before the file, within the size limit.
-    async fn more_fields(&mut self, read: usize) -> Result<(), S3Error> {
+    async fn read_more_fields(&mut self, read: usize) -> Result<(), S3Error> {
         if read + self.buffer.len() > MAX_BEFORE_FILE {
             return Err(too_long());
         }
-        self.more().await
+        self.read_more().await
     }
 
-    async fn more(&mut self) -> Result<(), S3Error> {
+    async fn read_more(&mut self) -> Result<(), S3Error> {
         let Some(frame) = self.raw.frame().await else {
             return Err(match self.unread_len {
                 0 => malformed(),
                 _ => S3Error::new(ErrorCode::IncompleteBody).closing(),
             });
         };
-        let data = frame.map_err(broken)?.into_data().unwrap_or_default();
+        let data = frame.map_err(body_error)?.into_data().unwrap_or_default();
         self.unread_len = self
             .unread_len
             .checked_sub(data.len() as u64)

@@ -24,7 +24,7 @@ use super::header;
 use super::op::OperationKind;
 use super::query::Query;
 
-pub use table::{ELSEWHERE, Entry, Level, OPERATIONS, Verb, WORDS};
+pub use table::{Entry, Level, OPERATIONS, OTHER_ENDPOINTS, SUBRESOURCES, Verb};
 
 /// A request's operation and target, determined before its headers and body are parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Route {
         let verb = verb(&head.method).ok_or_else(|| method_not_allowed(&head.method, level))?;
         let copies = has_copy_source(head, &query);
         let kind = find(verb, level, &query, copies, &head.method)?;
-        if let Some(name) = names::not_understood(head, verb, level, &query) {
+        if let Some(name) = names::unsupported_parameter(head, verb, level, &query) {
             return Err(not_implemented(name));
         }
         // SDKs name the intended operation in `x-id`, which must agree with the route.
@@ -154,7 +154,9 @@ fn find(
 /// Returns whether `name` is a sub-resource, ignoring case. `?ACL` then matches no entry and gets
 /// 501, whereas ignoring it would run an unintended operation.
 fn is_subresource(name: &str) -> bool {
-    WORDS.iter().any(|word| word.eq_ignore_ascii_case(name))
+    SUBRESOURCES
+        .iter()
+        .any(|word| word.eq_ignore_ascii_case(name))
 }
 
 fn not_implemented(what: &str) -> S3Error {

@@ -46,7 +46,7 @@ const VERSION_2_PARAMETERS: [&str; 3] = ["awsaccesskeyid", "expires", "signature
 const RESERVED_PREFIXES: [&str; 2] = ["if-", "x-holdfast-"];
 
 /// Returns the first parameter that may request something unsupported, and so must not be ignored.
-pub(super) fn not_understood<'q>(
+pub(super) fn unsupported_parameter<'q>(
     head: &Parts,
     verb: Verb,
     level: Level,

@@ -409,12 +409,12 @@ const ANNOTATION: &[&str] = &["annotation", "annotationName"];
 
 /// Operations that AWS serves at separate endpoints (S3 Express control, Object Lambda), so they
 /// are never sent to an S3 endpoint.
-pub const ELSEWHERE: &[&str] = &["ListDirectoryBuckets", "WriteGetObjectResponse"];
+pub const OTHER_ENDPOINTS: &[&str] = &["ListDirectoryBuckets", "WriteGetObjectResponse"];
 
 /// The sub-resource names that select an operation. A name that is listed here but in no
 /// implemented entry always gets 501. Any other name is an ordinary parameter, which `names.rs`
 /// either accepts or rejects.
-pub const WORDS: &[&str] = &[
+pub const SUBRESOURCES: &[&str] = &[
     "abac",
     "accelerate",
     "acl",

@@ -111,16 +111,16 @@ fn every_word_of_the_table_is_known_as_a_word() {
             // These parameters identify one of several items, and occur only together with another
             // sub-resource.
             assert!(
-                WORDS.contains(word) || ["id", "annotationName"].contains(word),
+                SUBRESOURCES.contains(word) || ["id", "annotationName"].contains(word),
                 "{word} of {}",
                 entry.name
             );
         }
     }
-    let mut sorted = WORDS.to_vec();
+    let mut sorted = SUBRESOURCES.to_vec();
     sorted.sort_unstable();
     sorted.dedup();
-    assert_eq!(sorted, WORDS, "sorted, none twice");
+    assert_eq!(sorted, SUBRESOURCES, "sorted, none twice");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_sub_resource_never_falls_back_to_the_bare_operation() {
     for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
         for path in ["/", "/buc", "/buc/k"] {
             let bare = outcome(method, path);
-            for word in WORDS {
+            for word in SUBRESOURCES {
                 let uri = format!("{path}?{word}");
                 let Ok(found) = outcome(method, &uri) else {
                     continue;
@@ -309,7 +309,7 @@ fn the_compatibility_page_says_what_the_table_does() {
     let known: BTreeSet<&str> = OPERATIONS
         .iter()
         .map(|entry| entry.name)
-        .chain(ELSEWHERE.iter().copied())
+        .chain(OTHER_ENDPOINTS.iter().copied())
         .collect();
     let described: BTreeSet<&str> = page.keys().map(String::as_str).collect();
     assert_eq!(

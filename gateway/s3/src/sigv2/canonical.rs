@@ -15,7 +15,7 @@ use super::malformed;
 use crate::address::Addressing;
 use crate::header;
 use crate::query::Query;
-use crate::route::WORDS;
+use crate::route::SUBRESOURCES;
 use crate::sigv4::AuthError;
 
 /// The parts of a request that its signature must cover.
@@ -226,7 +226,7 @@ fn ends_inside_quotes(value: &str) -> bool {
 /// Returns whether a query parameter must be signed. `list-type` is exempt, because no client signs
 /// it and it only selects the format of a listing.
 pub(super) fn is_signed_parameter(name: &str) -> bool {
-    let mut names = WORDS.iter().chain(&OTHER_PARAMETERS);
+    let mut names = SUBRESOURCES.iter().chain(&OTHER_PARAMETERS);
     name != "list-type" && names.any(|known| known.eq_ignore_ascii_case(name))
 }
 

@@ -211,7 +211,7 @@ fn a_url_serves_no_other_request() {
         refusal(NOW_MS, &head)
     };
     let harmless = ("accept", "*/*");
-    for word in crate::route::WORDS
+    for word in crate::route::SUBRESOURCES
         .iter()
         .filter(|word| **word != "list-type")
     {

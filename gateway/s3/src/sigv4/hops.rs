@@ -13,7 +13,7 @@ pub(crate) const ADDED_BY_CDN: &str = "x-amz-cf-id";
 
 /// Returns the variants of the headers that the client may have signed, beginning with those
 /// received. There are at most 18.
-pub(super) fn as_sent(received: &HeaderMap, signed: &[String]) -> Vec<HeaderMap> {
+pub(super) fn header_variants(received: &HeaderMap, signed: &[String]) -> Vec<HeaderMap> {
     let is_signed = |name: &HeaderName| signed.iter().any(|it| it == name.as_str());
     let mut restored = received.clone();
     for (name, value) in [
@@ -38,7 +38,11 @@ pub(super) fn as_sent(received: &HeaderMap, signed: &[String]) -> Vec<HeaderMap>
         add_variants(&mut variants, &ACCEPT_ENCODING, &[identity]);
     }
     let host = received.get(HOST).and_then(|it| it.to_str().ok());
-    add_variants(&mut variants, &HOST, &equal_hosts(host.unwrap_or_default()));
+    add_variants(
+        &mut variants,
+        &HOST,
+        &equivalent_hosts(host.unwrap_or_default()),
+    );
     variants
 }
 
@@ -55,7 +59,7 @@ fn add_variants(variants: &mut Vec<HeaderMap>, name: &HeaderName, values: &[Head
 /// Returns the other spellings of `host`: with a default port added, or with its default port
 /// removed. Behind a proxy the client's scheme is unknown, so both 80 and 443 count as default
 /// ports.
-fn equal_hosts(host: &str) -> Vec<HeaderValue> {
+fn equivalent_hosts(host: &str) -> Vec<HeaderValue> {
     const DEFAULT_PORTS: [&str; 2] = [":443", ":80"];
     let name = crate::address::without_port(host);
     let hosts = match &host[name.len()..] {

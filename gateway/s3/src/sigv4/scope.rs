@@ -96,10 +96,11 @@ pub(super) fn split_credential(text: &str) -> Option<[&str; 5]> {
 
 /// Parses a credential into its access key and validated scope.
 pub(super) fn parse_credential(text: &str) -> Result<(String, CredentialScope), &'static str> {
-    const SHAPE: &str = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
-    let [access_key, day, region, service, terminator] = split_credential(text).ok_or(SHAPE)?;
+    const FORMAT_ERROR: &str = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
+    let [access_key, day, region, service, terminator] =
+        split_credential(text).ok_or(FORMAT_ERROR)?;
     if terminator != TERMINATOR || access_key.is_empty() {
-        return Err(SHAPE);
+        return Err(FORMAT_ERROR);
     }
     if day.len() != 8 || !day.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(

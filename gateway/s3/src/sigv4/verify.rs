@@ -425,7 +425,7 @@ impl Unverified {
                 key.verify(&text, &signature)
             };
             let has_tabs = canonical.contains(&b'\t');
-            hops::as_sent(&head.headers, &signed_headers)
+            hops::header_variants(&head.headers, &signed_headers)
                 .iter()
                 .any(|it| is_signed(it, Tabs::Kept) || has_tabs && is_signed(it, Tabs::Folded))
         };

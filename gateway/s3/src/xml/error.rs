@@ -10,11 +10,11 @@ pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id
     let mut xml = XmlWriter::new();
     let fields = |xml: &mut XmlWriter| {
         xml.leaf("Code", error.code().as_str());
-        xml.leaf("Message", &readable(error.text()));
+        xml.leaf("Message", &replace_invalid_chars(error.text()));
         for (element, text) in error.extras() {
-            xml.leaf(element, &readable(text));
+            xml.leaf(element, &replace_invalid_chars(text));
         }
-        xml.leaf("Resource", &readable(resource));
+        xml.leaf("Resource", &replace_invalid_chars(resource));
         xml.leaf("RequestId", request_id);
         xml.leaf("HostId", host_id);
     };
@@ -31,7 +31,7 @@ pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id
 
 /// Replaces characters that XML can't represent with U+FFFD, so that an error can be parsed
 /// whatever it quotes.
-fn readable(text: &str) -> String {
+fn replace_invalid_chars(text: &str) -> String {
     text.chars()
         .map(|c| {
             if is_forbidden_in_xml(c) {

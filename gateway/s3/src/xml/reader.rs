@@ -46,7 +46,7 @@ impl Element {
             .map_err(|_| S3Error::malformed_element(root, "is not encoded in UTF-8"))?;
         let mut element = build(text, root)?;
         if element.name != root {
-            let problem = format!("must be the root element, not {}", shortened(&element.name));
+            let problem = format!("must be the root element, not {}", truncated(&element.name));
             return Err(S3Error::malformed_element(root, &problem));
         }
         element.path = root.to_owned();
@@ -154,13 +154,13 @@ impl Element {
     /// `MalformedXML` if an element is left over, or text that is not white space.
     pub fn finish(&self) -> Result<(), S3Error> {
         if let Some(child) = self.children.first() {
-            return Err(self.invalid_child(&shortened(&child.name), "is not allowed here"));
+            return Err(self.invalid_child(&truncated(&child.name), "is not allowed here"));
         }
         match self.text.trim() {
             "" => Ok(()),
             text => Err(self.invalid(&format!(
                 "must contain only elements, not the text \"{}\"",
-                shortened(text)
+                truncated(text)
             ))),
         }
     }
@@ -172,7 +172,7 @@ impl Element {
 
     /// `MalformedXML` for the text of a child.
     pub fn invalid_value(&self, name: &str, text: &str, expected: &str) -> S3Error {
-        let problem = format!("is \"{}\"; expected {expected}", shortened(text));
+        let problem = format!("is \"{}\"; expected {expected}", truncated(text));
         self.invalid_child(name, &problem)
     }
 
@@ -182,7 +182,7 @@ impl Element {
         let others: Vec<&str> = self.children.iter().map(|it| it.name.as_str()).collect();
         let problem = match others.as_slice() {
             [] => "is missing".to_owned(),
-            others => format!("is missing (found {})", shortened(&others.join(", "))),
+            others => format!("is missing (found {})", truncated(&others.join(", "))),
         };
         self.invalid_child(name, &problem)
     }
@@ -207,13 +207,13 @@ impl Element {
             None => Ok(self.text),
             Some(child) => Err(self.invalid(&format!(
                 "must contain only text, not the element {}",
-                shortened(&child.name)
+                truncated(&child.name)
             ))),
         }
     }
 }
 
-fn shortened(text: &str) -> String {
+fn truncated(text: &str) -> String {
     match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),
@@ -257,12 +257,12 @@ fn build(document: &str, root: &str) -> Result<Element, S3Error> {
     builder.read(&mut reader).map_err(|error| {
         let read = document.bytes().take(reader.buffer_position() as usize);
         let line = 1 + read.filter(|byte| *byte == b'\n').count();
-        let cause = shortened(&error.to_string());
+        let cause = truncated(&error.to_string());
         let problem = format!("can't be parsed at line {line}: {cause}");
         let open: Vec<&str> = builder.open.iter().map(|it| it.name.as_str()).collect();
         match open.as_slice() {
             [] => S3Error::malformed_element(root, &problem),
-            open => S3Error::malformed_element(&shortened(&open.join("/")), &problem),
+            open => S3Error::malformed_element(&truncated(&open.join("/")), &problem),
         }
     })
 }

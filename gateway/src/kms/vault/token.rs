@@ -19,7 +19,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// A token's coming expiry is reported only in the last twentieth of its lifetime. An agent that
 /// renews the token file replaces the token before that.
-const LAST_PART: u64 = 20;
+const WARNING_DIVISOR: u64 = 20;
 
 /// A token's remaining and initial lifetime, in seconds. Both are 0 if it never expires.
 #[derive(Deserialize)]
@@ -111,7 +111,7 @@ impl Vault {
             let renewed = reply.and_then(|it| it["auth"]["lease_duration"].as_u64());
             ttl = renewed.unwrap_or(ttl);
         }
-        if ttl < creation_ttl / LAST_PART {
+        if ttl < creation_ttl / WARNING_DIVISOR {
             let (file, minutes) = (self.token_file.display(), ttl / 60 + 1);
             return Err(format!(
                 "the token in {file} expires within {minutes} min, and can't be extended"

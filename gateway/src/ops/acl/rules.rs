@@ -121,7 +121,11 @@ pub(super) fn new_bucket(
 }
 
 /// Returns the effective owner and grants, given the stored ones.
-pub(super) fn in_force(bucket: &BucketAccess, owner: &Account, acl: &Acl) -> AccessControlPolicy {
+pub(super) fn effective_acl(
+    bucket: &BucketAccess,
+    owner: &Account,
+    acl: &Acl,
+) -> AccessControlPolicy {
     let private = Acl::private(&bucket.owner);
     let (owner, acl) = if acls_apply(bucket) {
         (owner, acl)

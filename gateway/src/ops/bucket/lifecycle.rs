@@ -40,7 +40,7 @@ struct Document {
 impl Document {
     fn change(&self) -> Result<LifecycleChange, S3Error> {
         Ok(LifecycleChange {
-            rules: enabled(&self.configuration),
+            rules: enabled_rules(&self.configuration),
             document: serde_json::to_string(self).map_err(corrupt)?,
         })
     }
@@ -208,13 +208,13 @@ fn notice(due: Option<(u64, &LifecycleRule)>) -> Option<LifecycleNotice> {
 }
 
 /// Returns the enabled rules in the metadata's form.
-fn enabled(configuration: &LifecycleConfiguration) -> LifecycleRules {
-    let enabled = configuration
+fn enabled_rules(configuration: &LifecycleConfiguration) -> LifecycleRules {
+    let enabled_rules = configuration
         .rules()
         .iter()
         .filter(|rule| rule.status == LifecycleStatus::Enabled);
     let minimum = configuration.transition_minimum;
-    LifecycleRules(enabled.map(|rule| stored(rule, minimum)).collect())
+    LifecycleRules(enabled_rules.map(|rule| stored(rule, minimum)).collect())
 }
 
 fn stored(rule: &op::LifecycleRule, minimum: TransitionMinimum) -> LifecycleRule {

@@ -43,7 +43,7 @@ impl Handler {
         let block = bucket.public_access_block;
         block
             .map(PublicAccessBlockConfiguration)
-            .ok_or_else(|| absent(ErrorCode::NoSuchPublicAccessBlockConfiguration, input))
+            .ok_or_else(|| not_found_error(ErrorCode::NoSuchPublicAccessBlockConfiguration, input))
     }
 
     pub(crate) async fn delete_public_access_block(
@@ -74,7 +74,7 @@ impl Handler {
         let ownership = bucket.ownership_controls;
         ownership
             .map(OwnershipControls)
-            .ok_or_else(|| absent(ErrorCode::OwnershipControlsNotFoundError, input))
+            .ok_or_else(|| not_found_error(ErrorCode::OwnershipControlsNotFoundError, input))
     }
 
     pub(crate) async fn delete_ownership_controls(
@@ -108,7 +108,7 @@ impl Handler {
     }
 }
 
-fn absent(code: ErrorCode, input: &BucketInput) -> S3Error {
+fn not_found_error(code: ErrorCode, input: &BucketInput) -> S3Error {
     S3Error::new(code).with("BucketName", input.bucket.as_str())
 }
 

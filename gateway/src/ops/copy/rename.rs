@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::access::{self, Object};
 use crate::ops::encryption::kms_of;
 use crate::ops::error::Target;
-use crate::ops::get::version::{FoundObject, LOOKUPS, kept_changing};
+use crate::ops::get::version::{FoundObject, MAX_LOOKUPS, kept_changing};
 use crate::ops::{Handler, convert};
 use crate::pipeline::Arrival;
 
@@ -28,7 +28,7 @@ impl Handler {
     pub(crate) async fn rename_object(&self, input: RenameObjectInput) -> Result<(), S3Error> {
         let target = Target::object(&input.bucket, &input.key, None);
         let token = client_token(&self.bucket(&input.bucket).await?, &input);
-        for _ in 0..LOOKUPS {
+        for _ in 0..MAX_LOOKUPS {
             let rename = match (self.prepare_rename(&input, token).await, &token) {
                 (Ok(rename), _) => rename,
                 // A retry of a successful rename finds no source, or fails its conditions.
@@ -40,7 +40,7 @@ impl Handler {
                 (Err(refusal), None) => return Err(refusal),
             };
             let stream_position = self.position_among_streams(&rename.bucket, &rename.key);
-            match Arrival::overtake(
+            match Arrival::commit_unstreamed(
                 stream_position,
                 self.metadata.rename_object(rename),
                 may_have_committed,

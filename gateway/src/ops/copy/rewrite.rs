@@ -28,7 +28,7 @@ use crate::ops::encryption::ChosenEncryption;
 use crate::ops::error::Target;
 use crate::ops::get::version::FoundObject;
 use crate::ops::multipart::complete::md5_of;
-use crate::ops::write::Written;
+use crate::ops::write::WrittenBody;
 use crate::ops::write::plan::WritePlan;
 use crate::ops::{Handler, convert, object_lock};
 
@@ -58,7 +58,7 @@ impl Handler {
         else {
             return Ok(None);
         };
-        let Written {
+        let WrittenBody {
             op,
             blob,
             digests,
@@ -114,7 +114,7 @@ impl Handler {
         else {
             return Ok(None);
         };
-        let Written {
+        let WrittenBody {
             op,
             blob,
             digests,
@@ -231,7 +231,7 @@ fn as_version(upload: &Upload, part: &Part) -> Version {
 /// Wraps an internal byte stream as a request body that computes its digests.
 pub fn digested(bytes: ByteStream, len: u64, claims: BodyClaims) -> ObjectBody {
     let digests = DigestSlot::new();
-    let hashing = Hashing {
+    let hashing = HashingStream {
         bytes,
         hasher: Some(BodyHasher::new(claims, PayloadMode::Unsigned)),
         slot: digests.clone(),
@@ -246,14 +246,14 @@ pub fn digested(bytes: ByteStream, len: u64, claims: BodyClaims) -> ObjectBody {
     }
 }
 
-struct Hashing {
+struct HashingStream {
     bytes: ByteStream,
     /// `None` once the end has been reached.
     hasher: Option<BodyHasher>,
     slot: DigestSlot,
 }
 
-impl Hashing {
+impl HashingStream {
     async fn next(&mut self) -> Result<Option<bytes::Bytes>, S3Error> {
         if let Some(piece) = self.bytes.next().await {
             let piece = piece?;

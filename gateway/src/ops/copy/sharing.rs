@@ -37,10 +37,10 @@ impl Handler {
         }
         // Most objects have one blob, which the lookup has returned.
         if let Some(first) = found.first.as_ref().filter(|it| range.end <= it.len) {
-            return Ok(self.suffices(&first.blob, plan));
+            return Ok(self.meets_redundancy(&first.blob, plan));
         }
         Ok(self
-            .weak_blobs(plan, found, range, target)
+            .underprotected(plan, found, range, target)
             .await?
             .is_empty())
     }
@@ -59,7 +59,7 @@ impl Handler {
         if self.is_protected(plan, found, all(), target).await? {
             return Ok(());
         }
-        let weak = self.weak_blobs(plan, found, all(), target).await?;
+        let weak = self.underprotected(plan, found, all(), target).await?;
         let blobs = weak.into_iter().map(|it| UnderprotectedBlob {
             blob: it.blob,
             region: it.placement.region,
@@ -73,7 +73,7 @@ impl Handler {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             sleep(POLL_EVERY).await;
-            let weak = self.weak_blobs(plan, found, all(), target).await?;
+            let weak = self.underprotected(plan, found, all(), target).await?;
             if weak.is_empty() {
                 return Ok(());
             }
@@ -85,7 +85,7 @@ impl Handler {
         )))
     }
 
-    async fn weak_blobs(
+    async fn underprotected(
         &self,
         plan: &WritePlan,
         found: &FoundObject,
@@ -94,11 +94,11 @@ impl Handler {
     ) -> Result<Vec<BlobLocation>, S3Error> {
         let locations = self.metadata.placements_of_range(found.version.uid, range);
         let mut locations = locations.await.map_err(|error| target.error(error))?;
-        locations.retain(|blob| !self.suffices(blob, plan));
+        locations.retain(|blob| !self.meets_redundancy(blob, plan));
         Ok(locations)
     }
 
-    fn suffices(&self, blob: &BlobLocation, plan: &WritePlan) -> bool {
+    fn meets_redundancy(&self, blob: &BlobLocation, plan: &WritePlan) -> bool {
         let scheme = plan.policy.scheme_in(&blob.placement.region, blob.len);
         protects(&blob.placement, &scheme, &self.blobs.known_drives())
     }

@@ -24,7 +24,7 @@ use crate::ops::error::{Target, unavailable};
 
 /// How long the status reports a failure. A later success does not clear it, because other keys or
 /// key versions may still fail.
-const FAILURE_SHOWN: Duration = Duration::from_secs(300);
+const FAILURE_REPORT_TTL: Duration = Duration::from_secs(300);
 
 impl Handler {
     /// Returns the key service, and the id and name of the key that `key_id` or the server's
@@ -176,7 +176,7 @@ impl Handler {
 
     fn key_failed(&self, name: &KmsKeyName, error: KmsError) -> S3Error {
         self.kms_failure
-            .record(format!("key {name}: {error}"), FAILURE_SHOWN);
+            .record(format!("key {name}: {error}"), FAILURE_REPORT_TTL);
         failure(name, error)
     }
 

@@ -8,7 +8,7 @@ use holdfast_s3::op::{
     ObjectPartsPage,
 };
 
-use super::version::{LOOKUPS, kept_changing};
+use super::version::{MAX_LOOKUPS, kept_changing};
 use crate::ops::encryption::check_key;
 use crate::ops::error::{Target, corrupt};
 use crate::ops::multipart::part::NoPartNumber;
@@ -19,7 +19,7 @@ impl Handler {
         &self,
         input: &GetObjectAttributesInput,
     ) -> Result<GetObjectAttributesOutput, S3Error> {
-        for _ in 0..LOOKUPS {
+        for _ in 0..MAX_LOOKUPS {
             let found = self
                 .find(&input.bucket, &input.key, input.version_id.as_ref())
                 .await?;

@@ -44,7 +44,7 @@ const ATTEMPTS: u32 = 5;
 #[derive(Clone)]
 pub struct DebtReporter {
     queue: mpsc::Sender<Debt>,
-    recent: Arc<Mutex<Recent>>,
+    recent: Arc<Mutex<RecentReports>>,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
 }
@@ -52,7 +52,7 @@ pub struct DebtReporter {
 /// Writes the queued reports to the metadata. [`DebtWriter::run`] runs as a separate task.
 pub struct DebtWriter {
     queue: mpsc::Receiver<Debt>,
-    recent: Arc<Mutex<Recent>>,
+    recent: Arc<Mutex<RecentReports>>,
     metrics: Metrics,
 }
 
@@ -136,12 +136,12 @@ impl DebtWriter {
 
 /// The recently reported fragments.
 #[derive(Debug, Default)]
-struct Recent {
+struct RecentReports {
     fragments: HashSet<FragmentId>,
     since_ms: u64,
 }
 
-impl Recent {
+impl RecentReports {
     fn is_new(&mut self, fragment: FragmentId, now_ms: u64) -> bool {
         let age_ms = u128::from(now_ms.saturating_sub(self.since_ms));
         if age_ms > RECENT_TTL.as_millis() || self.fragments.len() >= MAX_RECENT {

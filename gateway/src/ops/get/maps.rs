@@ -42,12 +42,12 @@ const ALL_MAPS_BYTES: usize = 128 << 20;
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
 /// The maps of a gateway.
-pub(crate) struct Maps {
+pub(crate) struct SliceMapCache {
     by_version: Mutex<HashMap<Uuid, Weak<SharedMap>>>,
     budget: Budget,
 }
 
-impl Default for Maps {
+impl Default for SliceMapCache {
     fn default() -> Self {
         let bytes = scaled(ALL_MAPS_BYTES) as u64;
         Self {
@@ -65,7 +65,7 @@ pub(super) struct SharedMap {
     loaded: tokio::sync::Mutex<Option<(Instant, Share)>>,
 }
 
-impl Maps {
+impl SliceMapCache {
     /// Returns the version's map, or `None` if the version no longer exists. `fresh` is a slice
     /// that the reader has just looked up. If the map disagrees with it, the data has moved or its
     /// keys were rewrapped, and the map is reloaded.

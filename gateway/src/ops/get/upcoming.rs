@@ -17,22 +17,22 @@ use super::maps::SharedMap;
 use crate::ops::Handler;
 
 /// Timeout of the query for a nearer region. A database failover must not stall a download.
-const NEAREST_WAIT: Duration = Duration::from_secs(1);
+const NEAREST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of slices that are announced together. With three or more regions, each may need
 /// a query.
 const MAX_BATCH: usize = 16;
 
 /// The queue of a read's remaining slices.
-pub(super) struct Upcoming {
+pub(super) struct SliceQueue {
     announced: VecDeque<Candidates>,
     /// Slices that are not announced yet: at least one batch, or all that remain.
-    later: VecDeque<LocatedSlice>,
-    /// The shared map for the data after `later`, and the range of that data.
+    unannounced: VecDeque<LocatedSlice>,
+    /// The shared map for the data after `unannounced`, and the range of that data.
     shared: Option<(Arc<SharedMap>, Range<u64>)>,
 }
 
 /// The slices of a read after its first ones.
-pub(super) enum Rest {
+pub(super) enum RemainingSlices {
     Own(Vec<LocatedSlice>),
     Shared(Arc<SharedMap>, Range<u64>),
 }
@@ -43,30 +43,30 @@ struct Candidates {
     locations: Vec<BlobLocation>,
 }
 
-impl Upcoming {
+impl SliceQueue {
     pub(super) fn new(slices: Vec<LocatedSlice>) -> Self {
         Self {
             announced: VecDeque::new(),
-            later: slices.into(),
+            unannounced: slices.into(),
             shared: None,
         }
     }
 
-    pub(super) fn append(&mut self, rest: Rest) {
+    pub(super) fn append(&mut self, rest: RemainingSlices) {
         match rest {
-            Rest::Own(slices) => self.later.extend(slices),
-            Rest::Shared(map, range) => self.shared = Some((map, range)),
+            RemainingSlices::Own(slices) => self.unannounced.extend(slices),
+            RemainingSlices::Shared(map, range) => self.shared = Some((map, range)),
         }
         self.refill();
     }
 
     fn refill(&mut self) {
-        if self.later.len() < MAX_BATCH
+        if self.unannounced.len() < MAX_BATCH
             && let Some((map, range)) = &mut self.shared
         {
             let slices = map.slices(range, MAX_BATCH);
             range.start = slices.last().map_or(range.end, |it| it.start + it.len);
-            self.later.extend(slices);
+            self.unannounced.extend(slices);
             self.shared.take_if(|it| it.1.is_empty());
         }
     }
@@ -75,7 +75,7 @@ impl Upcoming {
     pub(super) async fn next(&mut self, gateway: &Handler) -> Option<LocatedSlice> {
         let mut next = match self.announced.pop_front() {
             Some(next) => next,
-            None => Candidates::of(gateway, self.later.pop_front()?).await,
+            None => Candidates::of(gateway, self.unannounced.pop_front()?).await,
         };
         self.refill();
         // The region that was announced may have failed since.
@@ -90,8 +90,11 @@ impl Upcoming {
 
     /// Replaces the placement of an upcoming slice that was to be read from another region.
     pub(super) fn replace(&mut self, gateway: &Handler, slice: LocatedSlice) {
-        if let Ok(index) = self.later.binary_search_by_key(&slice.start, |it| it.start) {
-            self.later[index] = slice;
+        if let Ok(index) = self
+            .unannounced
+            .binary_search_by_key(&slice.start, |it| it.start)
+        {
+            self.unannounced[index] = slice;
         } else if let Some(known) = self
             .announced
             .iter_mut()
@@ -107,7 +110,11 @@ impl Upcoming {
 
     /// Returns the offset of the first slice that is read from outside `region`.
     pub(super) fn first_outside(&self, region: &Region) -> Option<u64> {
-        let mut all = self.announced.iter().map(|it| &it.slice).chain(&self.later);
+        let mut all = self
+            .announced
+            .iter()
+            .map(|it| &it.slice)
+            .chain(&self.unannounced);
         let listed = all.find(|it| it.blob.placement.region != *region);
         listed.map(|it| it.start).or_else(|| {
             let (map, range) = self.shared.as_ref()?;
@@ -117,15 +124,15 @@ impl Upcoming {
 
     /// Whether the read-ahead from byte `offset` of the object reaches a slice that was not announced.
     pub(super) fn is_reached(&self, gateway: &Handler, offset: u64) -> bool {
-        let next = self.later.front();
+        let next = self.unannounced.front();
         next.is_some_and(|it| it.start < offset + gateway.blobs.read_ahead_bytes())
     }
 
     /// Announces the slices within twice the read-ahead from `offset`, for a read that ends at `end`.
     pub(super) async fn announce(&mut self, gateway: &Handler, offset: u64, end: u64) {
         let reach = offset + 2 * gateway.blobs.read_ahead_bytes();
-        let count = self.later.partition_point(|it| it.start < reach);
-        let batch = self.later.drain(..count.min(MAX_BATCH));
+        let count = self.unannounced.partition_point(|it| it.start < reach);
+        let batch = self.unannounced.drain(..count.min(MAX_BATCH));
         let batch = join_all(batch.map(|slice| Candidates::of(gateway, slice)));
         for mut next in batch.await {
             next.choose(gateway);
@@ -162,7 +169,7 @@ impl Candidates {
         if !is_here && gateway.blobs.region_count() >= 3 {
             // If the query fails or times out, use the known location.
             let found = gateway.metadata.placements_in_all_regions(slice.blob.blob);
-            let found = timeout(NEAREST_WAIT, found).boxed().await;
+            let found = timeout(NEAREST_TIMEOUT, found).boxed().await;
             locations = found.ok().and_then(Result::ok).unwrap_or_default();
         }
         Self { slice, locations }

@@ -36,7 +36,7 @@ struct VerifiedBody {
     /// The running checksum and its expected value.
     sum: Option<(ChecksumHasher, Checksum)>,
     /// Number of bytes still expected.
-    left: u64,
+    remaining: u64,
     /// Whether the response has begun. After that, no other code logs an error.
     has_begun: bool,
     object: String,
@@ -53,7 +53,7 @@ pub(crate) async fn verify_whole_object(
     let mut body = Box::new(VerifiedBody {
         bytes,
         sum: expected_crc(version)?,
-        left: version.size,
+        remaining: version.size,
         has_begun: false,
         object,
     });
@@ -90,21 +90,21 @@ impl VerifiedBody {
     async fn next(&mut self) -> Option<Result<Bytes, S3Error>> {
         let bytes = match self.bytes.next().await {
             Some(Ok(bytes)) => bytes,
-            None if self.left > 0 => {
+            None if self.remaining > 0 => {
                 return Some(Err(
-                    self.mismatch_error(format!("{} bytes are missing", self.left))
+                    self.mismatch_error(format!("{} bytes are missing", self.remaining))
                 ));
             }
             ended => return ended,
         };
-        let Some(left) = self.left.checked_sub(bytes.len() as u64) else {
+        let Some(remaining) = self.remaining.checked_sub(bytes.len() as u64) else {
             return Some(Err(self.mismatch_error("it is too long".to_owned())));
         };
-        self.left = left;
+        self.remaining = remaining;
         if let Some((hasher, _)) = &mut self.sum {
             hasher.update_shared(&bytes);
         }
-        if left == 0
+        if remaining == 0
             && let Some((hasher, expected)) = self.sum.take()
         {
             let actual = hasher.finish();

@@ -25,7 +25,7 @@ use crate::ops::{Handler, convert, object_lock};
 
 /// Maximum number of lookups if a version disappears between two queries. The queries are less than
 /// a millisecond apart, so even a constantly overwritten key is found.
-pub(crate) const LOOKUPS: u32 = 10;
+pub(crate) const MAX_LOOKUPS: u32 = 10;
 
 /// A version that is not a delete marker, and its bucket.
 #[derive(Debug)]
@@ -42,13 +42,13 @@ pub(crate) struct FoundObject {
 
 /// The headers and byte range of a read's response.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct ReadResponse {
     pub(crate) head: ObjectHead,
     /// The bytes that are sent, if a range or a part was selected. Empty only for an empty part.
     pub(crate) range: Option<Range<u64>>,
 }
 
-impl View {
+impl ReadResponse {
     /// Returns the range of bytes to send.
     pub(crate) fn bytes(&self) -> Range<u64> {
         self.range.clone().unwrap_or(0..self.head.object_len)
@@ -192,12 +192,12 @@ impl Handler {
         &self,
         input: &GetObjectInput,
         at: Option<i64>,
-    ) -> Result<(FoundObject, View), S3Error> {
+    ) -> Result<(FoundObject, ReadResponse), S3Error> {
         let detail = match self.blobs.region_count() {
             0 | 1 => Detail::Plain,
             _ => Detail::WithRegions,
         };
-        for _ in 0..LOOKUPS {
+        for _ in 0..MAX_LOOKUPS {
             let (key, version_id) = (&input.key, input.version_id.as_ref());
             let found = self
                 .find_with(&input.bucket, key, version_id, at, detail)
@@ -215,7 +215,7 @@ impl Handler {
         &self,
         found: &FoundObject,
         input: &GetObjectInput,
-    ) -> Result<Option<View>, S3Error> {
+    ) -> Result<Option<ReadResponse>, S3Error> {
         let key = input.customer_key.as_ref();
         let encryption = check_key(&found.version.attributes, key)?;
         let (etag, last_modified) = found.validators();
@@ -256,7 +256,7 @@ impl Handler {
                 }
             }
         };
-        Ok(Some(View { head, range }))
+        Ok(Some(ReadResponse { head, range }))
     }
 
     /// Removes the tag count and the lock from a response if the caller may not read them.
@@ -323,7 +323,7 @@ impl Handler {
         &self,
         input: &HeadObjectInput,
     ) -> Result<HeadObjectOutput, S3Error> {
-        let (_, View { head, range }) = self.prepare_read(input, None).await?;
+        let (_, ReadResponse { head, range }) = self.prepare_read(input, None).await?;
         Ok(HeadObjectOutput { head, range })
     }
 }

@@ -85,7 +85,7 @@ impl Handler {
                 }
                 Err(error) => return Err(error),
             };
-            let object = Object::of(&input, &upload, &parts)?;
+            let object = ObjectDigests::of(&input, &upload, &parts)?;
             let early = self.check_early(&bucket, &input.key, &input.condition, target);
             if let Err(refused) = early.await {
                 let (_, now) = self
@@ -114,7 +114,7 @@ impl Handler {
                     let expiration = self
                         .expiration(&bucket, key, size, tags, published.last_modified_ms)
                         .await;
-                    let output = completed(input, &published, object.checksum, encryption)?;
+                    let output = complete_output(input, &published, object.checksum, encryption)?;
                     return Ok(CompleteMultipartUploadOutput {
                         expiration,
                         ..output
@@ -220,7 +220,7 @@ impl Handler {
         input: &CompleteMultipartUploadInput,
         upload: &Upload,
         parts: &[Part],
-        object: &Object,
+        object: &ObjectDigests,
     ) -> Result<Published, MetadataError> {
         let command = CompleteUpload {
             op: OpId::generate(),
@@ -239,7 +239,7 @@ impl Handler {
         match &self.mode {
             WriteMode::Direct => {
                 let stream_position = self.position_among_streams(&command.bucket, &command.key);
-                Arrival::overtake(
+                Arrival::commit_unstreamed(
                     stream_position,
                     self.metadata.complete_upload(command),
                     may_have_committed,
@@ -256,12 +256,12 @@ impl Handler {
 }
 
 /// The ETag and checksum of the assembled object.
-struct Object {
+struct ObjectDigests {
     etag: String,
     checksum: Option<ObjectChecksum>,
 }
 
-impl Object {
+impl ObjectDigests {
     /// Computes the ETag and checksum, and validates the checksum and size that the client sent.
     fn of(
         input: &CompleteMultipartUploadInput,
@@ -435,7 +435,7 @@ fn invalid_part(input: &CompleteMultipartUploadInput, listed: &CompletedPart) ->
         .with("ETag", listed.etag.as_str())
 }
 
-fn completed(
+fn complete_output(
     input: CompleteMultipartUploadInput,
     published: &Published,
     checksum: Option<ObjectChecksum>,

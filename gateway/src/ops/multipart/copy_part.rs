@@ -136,7 +136,7 @@ impl Handler {
         input: &UploadPartCopyInput,
     ) -> Result<(FoundObject, Range<u64>), S3Error> {
         let source = &input.source;
-        let found = self.find_copied(source).await?;
+        let found = self.find_copy_source(source).await?;
         self.check_movable(&source.bucket, &found.bucket, &found.version)
             .await?;
         check_key(&found.version.attributes, input.source_key.as_ref())?;

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use crate::ops::error::{Target, corrupt};
 use crate::ops::list::owners;
 use crate::ops::object_lock::UploadKind;
-use crate::ops::write::Written;
+use crate::ops::write::WrittenBody;
 use crate::ops::write::quota::WriteTarget;
 use crate::ops::{Handler, convert};
 
@@ -67,7 +67,7 @@ impl Handler {
         let (body, extra) = match checksum_source {
             ChecksumSource::Reader => (body, None),
             ChecksumSource::ExtraHasher(algorithm) => {
-                let (body, hasher) = hashed(body, algorithm);
+                let (body, hasher) = with_side_hasher(body, algorithm);
                 (body, Some(hasher))
             }
         };
@@ -79,7 +79,7 @@ impl Handler {
             wanted.is_some_and(|(algorithm, _)| algorithm != default_algorithm);
         let (body, default_hasher) = match is_other_algorithm && self.blobs.region_count() > 1 {
             true => {
-                let (body, hasher) = hashed(body, default_algorithm);
+                let (body, hasher) = with_side_hasher(body, default_algorithm);
                 (body, Some(hasher))
             }
             false => (body, None),
@@ -96,7 +96,7 @@ impl Handler {
             None => checksum.clone(),
         };
         let etag = chosen.etag(written.op, &written.digests.md5);
-        let Written {
+        let WrittenBody {
             op,
             blob,
             unpublished,
@@ -204,7 +204,7 @@ impl SideHasher {
     }
 }
 
-fn hashed(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBody, SideHasher) {
+fn with_side_hasher(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBody, SideHasher) {
     let hasher = Arc::new(Mutex::new(ChecksumHasher::new(algorithm)));
     let shared = Arc::clone(&hasher);
     let stream = body.stream.inspect_ok(move |bytes| {

@@ -46,7 +46,7 @@ fn caller(key: &str) -> Option<Arc<Caller>> {
         secret: holdfast_metadata::identity::CallerSecret::Permanent(SECRET.to_owned()),
         expires_ms: None,
         identity: Arc::new(Identity {
-            key_limit: limit.map(|limit| KeyLimit::Released(Arc::new(limit))),
+            key_limit: limit.map(|limit| KeyLimit::Legacy(Arc::new(limit))),
             ..Identity::root(Account::first(), key)
         }),
     }))
@@ -141,7 +141,7 @@ impl RecordingStore {
 #[boxed]
 impl S3Service for RecordingStore {
     /// Records the operation and fails. No test here needs the response of most operations.
-    fn lacks(&self, operation: Operation) -> S3Error {
+    fn unimplemented_error(&self, operation: Operation) -> S3Error {
         self.record(operation);
         S3Error::not_implemented("not in this store")
     }

@@ -41,7 +41,7 @@ impl Checker<'_> {
             let cause = format!(
                 "the variable in `{text}` is read as plain text; set `Version` to 2012-10-17"
             );
-            self.warn(element, self.unmatched(is_negated), &cause);
+            self.warn(element, self.unmatched_impact(is_negated), &cause);
         }
     }
 
@@ -57,7 +57,7 @@ impl Checker<'_> {
         if key.is_some_and(|it| !it.actions.is_empty()) || is_claim.unwrap_or(has_issuer) {
             return key.or_else(|| Key::find("jwt:CLAIM"));
         }
-        let mut impact = self.unmatched(holds_if_absent);
+        let mut impact = self.unmatched_impact(holds_if_absent);
         let cause = if key.is_some() || names::belongs_to_aws_only_service(text) {
             let result = if holds_if_absent { "always" } else { "never" };
             format!(
@@ -77,7 +77,10 @@ impl Checker<'_> {
     }
 
     fn check_presence(&mut self, condition: &Condition, key: &Key, holds_if_absent: bool) {
-        let (text, mut impact) = (condition.written_key(), self.unmatched(holds_if_absent));
+        let (text, mut impact) = (
+            condition.written_key(),
+            self.unmatched_impact(holds_if_absent),
+        );
         let is_named = |action: &&&str| {
             let mut written = self.statement.actions.patterns.iter();
             written.any(|it| it.text().eq_ignore_ascii_case(action))
@@ -188,7 +191,11 @@ impl Checker<'_> {
             _ => return,
         };
         let cause = format!("`{}` {reason}", condition.written_key());
-        self.warn(ELEMENT, self.unmatched(condition.test.is_negated), &cause);
+        self.warn(
+            ELEMENT,
+            self.unmatched_impact(condition.test.is_negated),
+            &cause,
+        );
     }
 }
 

@@ -7,7 +7,7 @@
 use super::conditions::has_issuer;
 use super::names::{self, Key, UNUSED_ACTIONS, USED_ACTIONS};
 use super::resources::{form_for, forms_of};
-use super::{Checker, WEB_IDENTITY, malformed, matched};
+use super::{Checker, WEB_IDENTITY, malformed, matched_actions};
 use crate::NoConditions;
 use crate::minio_habits::has_refused_action;
 use crate::policy::condition::Condition;
@@ -94,8 +94,8 @@ impl Checker<'_> {
 
 fn has_unused_action(action: &Pattern) -> bool {
     let text = action.text();
-    matched(action, &UNUSED_ACTIONS).next().is_some()
-        || (matched(action, &USED_ACTIONS).next().is_none()
+    matched_actions(action, &UNUSED_ACTIONS).next().is_some()
+        || (matched_actions(action, &USED_ACTIONS).next().is_none()
             && (names::belongs_to_aws_only_service(text) || has_refused_action(text)))
 }
 

@@ -4,7 +4,7 @@
 //! A *form* is a kind of resource, such as a bucket, an object or a KMS key. It is represented by
 //! the example ARN that a warning suggests.
 
-use super::{Checker, Impact, matched, names};
+use super::{Checker, Impact, matched_actions, names};
 use crate::arn;
 use crate::policy::{ActionTarget, Pattern};
 
@@ -43,7 +43,7 @@ impl Checker<'_> {
                 let impact =
                     match names::belongs_to_aws_only_service(text.trim_start_matches("arn:aws:")) {
                         true => Impact::Harmless,
-                        false => self.unmatched(resources.is_negated),
+                        false => self.unmatched_impact(resources.is_negated),
                     };
                 self.warn(element, impact, &format!("`{text}` {reason}"));
             } else if let Some(owner) = owner(resource) {
@@ -120,14 +120,15 @@ impl Checker<'_> {
         forms.sort_unstable();
         forms.dedup();
         for action in &self.statement.actions.patterns {
-            let fits = matched(action, &self.actions).any(|it| forms.contains(&form_for(it)));
-            let first = matched(action, &self.actions).next();
+            let fits =
+                matched_actions(action, &self.actions).any(|it| forms.contains(&form_for(it)));
+            let first = matched_actions(action, &self.actions).next();
             if let Some(form) = first.filter(|_| !fits).map(form_for) {
                 let cause = format!(
                     "`{}` applies to none of the resources; add one such as `{form}`",
                     action.text()
                 );
-                self.warn("Action", self.unmatched(false), &cause);
+                self.warn("Action", self.unmatched_impact(false), &cause);
             }
         }
     }

@@ -20,7 +20,7 @@ const CACHE_STATE: &str = "[minio_cache:";
 const NEW_CACHE: &str = "[minio_cache:v2,return:]";
 /// The number of wrongly counted entries that a page tolerates. A MinIO drive reads four entries
 /// more than the page needs, and one of those can be the marker.
-const HARMLESS_ENTRIES: usize = 2;
+const MAX_MISCOUNT: usize = 2;
 
 /// The key after which a page begins, and MinIO's cache state.
 struct Position {
@@ -101,13 +101,13 @@ impl Source {
                 prefix: &key[..end],
                 delimiter: Some("/"),
                 versions: false,
-                limit: HARMLESS_ENTRIES + 1,
+                limit: MAX_MISCOUNT + 1,
                 ..list
             };
             let page = self.client.list(siblings, &Marker::default()).await?;
             let is_before = |name: &&String| name.as_str() < folder;
             objects += page.keys.keys().filter(is_before).count();
-            if objects > HARMLESS_ENTRIES || page.prefixes.iter().any(|it| is_before(&it)) {
+            if objects > MAX_MISCOUNT || page.prefixes.iter().any(|it| is_before(&it)) {
                 return Ok(Some(folder));
             }
         }

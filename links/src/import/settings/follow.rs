@@ -23,7 +23,7 @@ use crate::remote::{Result, TransferError, retrying};
 
 /// Number of earlier documents of a setting that are remembered, to detect that the source has
 /// reverted to one.
-const MAX_EARLIER: usize = 8;
+const MAX_EARLIER_DOCUMENTS: usize = 8;
 const EARLIER_DOCUMENT: &str =
     "the source has an earlier document again, so it may have gone back in time";
 
@@ -50,7 +50,7 @@ struct SettingSync<'a> {
     is_after_return: bool,
 }
 
-enum Merged {
+enum MergeResult {
     Agreed(SeenSetting),
     Accepted,
     Differs(String),
@@ -90,7 +90,7 @@ impl Engine {
                 base: seen.get(setting.name),
             };
             match retrying(TransferError::is_brief, |_| sync.run()).await? {
-                Merged::Agreed(base) => {
+                MergeResult::Agreed(base) => {
                     if sync.base != Some(&base) || sync.is_after_return {
                         let stamp_key = sync.is_after_return.then_some((stamp_key, settled));
                         seen.extend(stamp_key);
@@ -104,8 +104,8 @@ impl Engine {
                         self.metadata.clear_difference(pair, subject).await?;
                     }
                 }
-                Merged::Accepted => {}
-                Merged::Differs(mut reason) => {
+                MergeResult::Accepted => {}
+                MergeResult::Differs(mut reason) => {
                     if source.remote.volume.is_some() && setting.name == "policy" {
                         if let Some(base) = sync.remove_unchanged().await? {
                             seen.insert(setting.name.to_owned(), base);
@@ -130,7 +130,7 @@ impl SettingSync<'_> {
         self.setting.canonical_form(self.source, document)
     }
 
-    async fn run(&self) -> Result<Merged> {
+    async fn run(&self) -> Result<MergeResult> {
         let Self {
             engine,
             source,
@@ -147,8 +147,8 @@ impl SettingSync<'_> {
                         .record(DifferenceKind::LeftOut, &reason, String::new())
                         .await?
                     {
-                        Some(Choice::Both) => Merged::Accepted,
-                        _ => Merged::Differs(reason),
+                        Some(Choice::Both) => MergeResult::Accepted,
+                        _ => MergeResult::Differs(reason),
                     },
                 );
             }
@@ -160,7 +160,7 @@ impl SettingSync<'_> {
         let (there, theirs) = (there.as_deref(), self.canonical_form(there.as_deref()));
         let unchanged_there = base.filter(|it| self.canonical_form(it.there.as_deref()) == theirs);
         if let Some(base) = unchanged_there.filter(|_| !is_after_return) {
-            return Ok(Merged::Agreed(base.clone()));
+            return Ok(MergeResult::Agreed(base.clone()));
         }
         let here = engine.local_setting(source, setting).await?;
         let ours = self.canonical_form(here.as_deref());
@@ -170,7 +170,7 @@ impl SettingSync<'_> {
             }
             Some(base) if unchanged_there.is_some() => {
                 if self.canonical_form(base.here.as_deref()) == ours {
-                    return Ok(Merged::Agreed(base.clone()));
+                    return Ok(MergeResult::Agreed(base.clone()));
                 }
                 "it was changed here before MinIO ran again".to_owned()
             }
@@ -181,7 +181,9 @@ impl SettingSync<'_> {
                     .is_older_rewrite(setting, base.there.as_deref())
                     .await?
                 {
-                    return Ok(Merged::Agreed(self.next_base(there, base.here.clone())));
+                    return Ok(MergeResult::Agreed(
+                        self.next_base(there, base.here.clone()),
+                    ));
                 }
                 "it was changed both here and at the source".to_owned()
             }
@@ -209,7 +211,7 @@ impl SettingSync<'_> {
             // Record the source's document as the base of both sides. The setting here then still
             // differs from its base, so the source's next change does not replace it.
             Some(Choice::Here) => {
-                return Ok(Merged::Agreed(
+                return Ok(MergeResult::Agreed(
                     self.next_base(there, there.map(str::to_owned)),
                 ));
             }
@@ -217,10 +219,10 @@ impl SettingSync<'_> {
                 Ok(_) => return self.agreed(there).await,
                 Err(error) => reason = refusal(error)?,
             },
-            Some(Choice::Both) => return Ok(Merged::Accepted),
+            Some(Choice::Both) => return Ok(MergeResult::Accepted),
             None => {}
         }
-        Ok(Merged::Differs(reason))
+        Ok(MergeResult::Differs(reason))
     }
 
     /// Removes the bucket policy here if it was imported from MinIO's volume and has not been
@@ -264,9 +266,9 @@ impl SettingSync<'_> {
             .await?)
     }
 
-    async fn agreed(&self, there: Option<&str>) -> Result<Merged> {
+    async fn agreed(&self, there: Option<&str>) -> Result<MergeResult> {
         let here = self.engine.local_setting(self.source, self.setting).await?;
-        Ok(Merged::Agreed(self.next_base(there, here)))
+        Ok(MergeResult::Agreed(self.next_base(there, here)))
     }
 
     fn next_base(&self, there: Option<&str>, here: Option<String>) -> SeenSetting {
@@ -277,7 +279,7 @@ impl SettingSync<'_> {
         SeenSetting {
             there: there.map(str::to_owned),
             here,
-            earlier: earlier.take(MAX_EARLIER).cloned().collect(),
+            earlier: earlier.take(MAX_EARLIER_DOCUMENTS).cloned().collect(),
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::remote::{Result, TransferError};
 /// The entry in an import's settings that records the quota, in bytes, that the import has set.
 const QUOTA: &str = "quota";
 /// The seconds between the checks of a key whose repair is queued. An idle repair worker starts within five.
-const REPAIR_PAUSES: [u64; 4] = [2, 4, 4, 8];
+const REPAIR_POLL_SECONDS: [u64; 4] = [2, 4, 4, 8];
 
 pub(crate) struct VolumePass {
     volume: MinioVolume,
@@ -39,7 +39,7 @@ pub(crate) struct VolumePass {
     /// Set if this pass is a release: the time at which the bucket's first release was ordered.
     released_ms: Option<u64>,
     /// Whether the pass waits for the repair of a damaged copy. True in the second round, until one
-    /// key is still damaged after all of [`REPAIR_PAUSES`].
+    /// key is still damaged after all of [`REPAIR_POLL_SECONDS`].
     awaits_repairs: AtomicBool,
 }
 
@@ -130,7 +130,10 @@ impl VolumePass {
     }
 
     /// The key's versions on the volume, if this is a release and the key has no recorded difference.
-    pub(crate) async fn releasable(&self, sync: &KeySync<'_>) -> Result<Option<Vec<Summary>>> {
+    pub(crate) async fn releasable_versions(
+        &self,
+        sync: &KeySync<'_>,
+    ) -> Result<Option<Vec<Summary>>> {
         if self.released_ms.is_none() || has_record(sync).await? {
             return Ok(None);
         }
@@ -172,7 +175,7 @@ impl VolumePass {
                 "MinIO wrote it after its release: copy it here from a running MinIO, and delete it there".to_owned(),
             ));
         }
-        if let Some(damage) = self.lasting_damage(sync).await? {
+        if let Some(damage) = self.unrepaired_damage(sync).await? {
             return Ok(problem(format!(
                 "its copy here is not intact ({damage}), so MinIO's files stay: repeat the release after the repair"
             )));
@@ -192,8 +195,8 @@ impl VolumePass {
         }
     }
 
-    async fn lasting_damage(&self, sync: &KeySync<'_>) -> Result<Option<String>> {
-        let mut pauses = REPAIR_PAUSES.into_iter();
+    async fn unrepaired_damage(&self, sync: &KeySync<'_>) -> Result<Option<String>> {
+        let mut pauses = REPAIR_POLL_SECONDS.into_iter();
         loop {
             let damage = damage_of_key(sync).await?;
             // Check the drives afterwards, because a drive's open files stay readable after its

@@ -28,7 +28,7 @@ pub const OWN_VOLUME_LINK: &str = "minio-volume";
 /// The key in the metadata under which `holdfast server` records its takeover, as JSON.
 pub const TAKEOVER_SETTING: &str = "minio_volume";
 /// Maximum number of keys of one bucket that a message names.
-const KEYS_NAMED: usize = 20;
+const MAX_NAMED_KEYS: usize = 20;
 /// How long the status waits for a measurement of the free space.
 const OUTLOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -336,10 +336,12 @@ impl Engine {
             let page = self.late_writes(import.clone(), cursor).await?;
             count += page.keys.len();
             let keys = page.keys.into_iter().map(|it| it.key);
-            first.extend(keys.take(KEYS_NAMED - first.len()));
+            first.extend(keys.take(MAX_NAMED_KEYS - first.len()));
             next = page.next;
         }
-        first.extend((count > KEYS_NAMED).then(|| format!("and {} more", count - KEYS_NAMED)));
+        first.extend(
+            (count > MAX_NAMED_KEYS).then(|| format!("and {} more", count - MAX_NAMED_KEYS)),
+        );
         Ok((count > 0).then(|| format!(
             "MinIO wrote to bucket {0} after its import had finished, and has the only copy of: {1}. Start MinIO on another \
              port, copy them here with a client, and delete them there. `holdfast admin import stop {0} --yes` gives them up",
@@ -390,7 +392,7 @@ impl Engine {
                     Subject::Setting(setting) => format!("setting {setting}"),
                 };
                 count += 1;
-                if count <= KEYS_NAMED {
+                if count <= MAX_NAMED_KEYS {
                     let reason = &record.difference.reason;
                     lines.push(format!("bucket {name}, {subject}: {reason}"));
                 }
@@ -399,10 +401,10 @@ impl Engine {
                 break;
             }
         }
-        if count > KEYS_NAMED {
+        if count > MAX_NAMED_KEYS {
             lines.push(format!(
                 "bucket {name}: {} more, which `holdfast admin import conflicts {name}` lists",
-                count - KEYS_NAMED
+                count - MAX_NAMED_KEYS
             ));
         }
         Ok(lines)

@@ -186,7 +186,7 @@ impl Engine {
             unfit => {
                 let policy = self.policy_of(import).await?;
                 let layout = policy.schemes_in(self.metadata.region())[0].layout;
-                raw_bytes(layout, space.missing_for(unfit).await.max(1))
+                raw_bytes(layout, space.shortfall_for(unfit).await.max(1))
             }
         };
         if let Some(facts) = &mut import.job.source.volume {

@@ -25,7 +25,7 @@ use crate::Engine;
 use crate::import::choices::{Outcome, digest, keeps_local};
 use crate::import::copy::CopyMode;
 use crate::import::labels;
-use crate::import::read_through::unless_ended;
+use crate::import::read_through::none_if_ended;
 use crate::import::source::Source;
 use crate::import::sync_key::{KeySync, Mode, current_etag, listed_fields};
 use crate::remote::{Result, TransferError, retrying};
@@ -48,7 +48,7 @@ pub(crate) enum AfterReturn {
 
 /// The details of a conflict: how a key that was changed here differs from MinIO's. `theirs` are
 /// MinIO's versions, and `current` is the current version here.
-struct ConflictCause {
+struct KeyConflict {
     theirs: Vec<Version>,
     current: Option<Version>,
     /// The current objects differ.
@@ -92,7 +92,7 @@ impl Source {
 impl Engine {
     /// Marks a key that a client is about to change, if no pass has done so since MinIO's last run.
     pub(crate) async fn mark_earlier_change(&self, bucket: BucketId, key: &str) -> Result<()> {
-        let source = match unless_ended(self.source(bucket).await) {
+        let source = match none_if_ended(self.source(bucket).await) {
             Ok(Some(source)) if source.returned_ms().is_some() => source,
             // A client's write must succeed even if the source is unusable.
             Ok(_) | Err(TransferError::Refused(_)) => return Ok(()),
@@ -108,7 +108,7 @@ impl Engine {
             key,
             mode: Mode::FETCH_ALL,
         };
-        let stamp = match sync.dispute(&state).await {
+        let stamp = match sync.conflict(&state).await {
             Ok(None) => source.stamp(),
             _ => "",
         };
@@ -147,19 +147,19 @@ impl KeySync<'_> {
         let state = self.engine.key_state(pair.bucket, self.key).await?;
         let mut has_record = record.is_some();
         if self.source.has_unresolved_change(&state) {
-            if let Some(dispute) = self.dispute(&state).await? {
+            if let Some(conflict) = self.conflict(&state).await? {
                 self.mark("", RecordReason::First).await?;
-                let difference = dispute.difference(self.key, record);
+                let difference = conflict.difference(self.key, record);
                 let reason = difference.reason.clone();
                 match (metadata.record_difference(pair, difference).await?, space) {
                     (Some(Choice::Both), _) => return Ok(AfterReturn::KeptBoth),
                     (Some(Choice::Here), _) => {}
                     (Some(Choice::There), Some(space)) => {
-                        self.restore_minio_state(&dispute, space).boxed().await?
+                        self.restore_minio_state(&conflict, space).boxed().await?
                     }
                     _ => return Ok(unresolved(reason)),
                 }
-                self.record_minio_versions(&dispute).await?;
+                self.record_minio_versions(&conflict).await?;
                 has_record = true;
             }
             self.mark(self.source.stamp(), RecordReason::Latest).await?;
@@ -175,7 +175,7 @@ impl KeySync<'_> {
     /// Copies the key's missing versions after the operator has chosen to keep both sides
     /// ([`AfterReturn::KeptBoth`]). A version that can't be copied is no problem, because all of
     /// MinIO's files of the key are kept.
-    pub(crate) async fn copy_undisputed(&self) -> Result<Outcome> {
+    pub(crate) async fn copy_missing(&self) -> Result<Outcome> {
         let mode = Mode {
             skips_refused: true,
             ..Mode::FETCH_ALL
@@ -204,20 +204,20 @@ impl KeySync<'_> {
 
     /// Compares the key with MinIO's. Returns `None` if the local changes hide nothing of MinIO's,
     /// and have added nothing.
-    async fn dispute(&self, state: &KeyState) -> Result<Option<ConflictCause>> {
+    async fn conflict(&self, state: &KeyState) -> Result<Option<KeyConflict>> {
         let theirs = self.source.versions_of(self.key).await?;
-        let is_decided_here = |own: &Version| {
+        let is_authoritative = |own: &Version| {
             let id = &own.version_id;
             // With versioning, MinIO's newer versions arrive above a copy that was only relabelled.
             let stays_current = id.is_null() || theirs.iter().all(|it| it.version_id != *id);
             !own.is_imported() || state.is_overridden(&id.0) && stays_current
         };
-        let is_replaced = match state.versions.first().filter(|it| is_decided_here(it)) {
+        let is_replaced = match state.versions.first().filter(|it| is_authoritative(it)) {
             None => false,
             Some(_) if current_etag(&state.versions) != current_etag(&theirs) => true,
             Some(own) => self.has_other_attributes(own, theirs.first()).await?,
         };
-        let mut dispute = ConflictCause {
+        let mut conflict = KeyConflict {
             is_replaced,
             current: state.versions.first().cloned(),
             hides_old_version: false,
@@ -230,27 +230,27 @@ impl KeySync<'_> {
             let id = &version.version_id;
             let is_overridden = state.is_overridden(&id.0);
             match state.versions.iter().find(|it| it.version_id == *id) {
-                None if is_overridden => dispute.removed.push(version.clone()),
+                None if is_overridden => conflict.removed.push(version.clone()),
                 None => {}
                 Some(own) if own.is_imported() && listed_fields(own) == listed_fields(version) => {
-                    dispute.copied.push(id.clone());
-                    if is_overridden && let Some(labels) = self.other_labels(own).await? {
-                        dispute.relabelled.push((own.clone(), labels));
+                    conflict.copied.push(id.clone());
+                    if is_overridden && let Some(labels) = self.differing_labels(own).await? {
+                        conflict.relabelled.push((own.clone(), labels));
                     }
                 }
                 Some(own) => {
-                    dispute.hides_old_version |= (is_overridden || !own.is_imported())
+                    conflict.hides_old_version |= (is_overridden || !own.is_imported())
                         && !version.is_current
                         && !version.is_delete_marker
                         && own.etag != version.etag;
                 }
             }
         }
-        let differs = dispute.is_replaced
-            || dispute.hides_old_version
-            || !dispute.removed.is_empty()
-            || !dispute.relabelled.is_empty();
-        Ok(differs.then_some(ConflictCause { theirs, ..dispute }))
+        let differs = conflict.is_replaced
+            || conflict.hides_old_version
+            || !conflict.removed.is_empty()
+            || !conflict.relabelled.is_empty();
+        Ok(differs.then_some(KeyConflict { theirs, ..conflict }))
     }
 
     /// Given an upload here with the same bytes as MinIO's object, returns whether its metadata or
@@ -272,12 +272,12 @@ impl KeySync<'_> {
     }
 
     /// Returns MinIO's tags and lock of a version, if they differ from those of its copy.
-    async fn other_labels(&self, own: &Version) -> Result<Option<SourceState>> {
+    async fn differing_labels(&self, own: &Version) -> Result<Option<SourceState>> {
         if own.is_delete_marker {
             return Ok(None);
         }
         let (description, _) = self.source.open(Method::HEAD, own).await?;
-        let theirs = description.seen_with(&own.etag);
+        let theirs = description.to_source_state(&own.etag);
         let ours = self.engine.labels_of(own).await?;
         let merged = labels::merge(None, &ours, &theirs, self.engine.metadata.now_ms());
         Ok(merged.is_none().then_some(theirs))
@@ -285,35 +285,35 @@ impl KeySync<'_> {
 
     /// Replaces the local state with MinIO's. The ordinary comparison that follows restores deleted
     /// versions.
-    async fn restore_minio_state(&self, dispute: &ConflictCause, space: &Space) -> Result<()> {
+    async fn restore_minio_state(&self, conflict: &KeyConflict, space: &Space) -> Result<()> {
         let (engine, refused) = (self.engine, |it: &str| {
             TransferError::Refused(it.to_owned())
         });
-        if dispute.hides_old_version {
+        if conflict.hides_old_version {
             return Err(refused(
                 "a write here has taken the id null of an old version, which can't return: choose --keep both, which leaves MinIO's files",
             ));
         }
-        if dispute.is_replaced {
+        if conflict.is_replaced {
             let absent = Version {
                 is_delete_marker: true,
                 ..Version::at_source(self.source.bucket, self.key, VersionId("null".to_owned()))
             };
-            let theirs = dispute.theirs.first().unwrap_or(&absent);
+            let theirs = conflict.theirs.first().unwrap_or(&absent);
             let reservation = space.reserve_key(needed_bytes(1, theirs.size)).await;
             let _reservation = reservation.ok_or_else(|| {
                 refused(
                     "MinIO's object does not fit beside the one here: add space, and sync again",
                 )
             })?;
-            let mode = CopyMode::on_top_of(dispute.current.as_ref());
+            let mode = CopyMode::on_top_of(conflict.current.as_ref());
             let copy = engine.copy_version(self.source, theirs, mode);
             copy.await?;
         }
-        for version in &dispute.removed {
+        for version in &conflict.removed {
             engine.metadata.readmit_imported(version).await?;
         }
-        for (own, theirs) in &dispute.relabelled {
+        for (own, theirs) in &conflict.relabelled {
             let relabel = (engine.metadata).relabel_imported(own, theirs.clone(), theirs.clone());
             relabel.await?;
         }
@@ -322,14 +322,14 @@ impl KeySync<'_> {
 
     /// Records MinIO's versions as seen, so that the ordinary comparison does not report the same
     /// conflict again.
-    async fn record_minio_versions(&self, dispute: &ConflictCause) -> Result<()> {
-        let hidden = dispute.theirs.iter().filter(|it| {
-            (it.is_current || it.version_id.is_null()) && !dispute.copied.contains(&it.version_id)
+    async fn record_minio_versions(&self, conflict: &KeyConflict) -> Result<()> {
+        let hidden = conflict.theirs.iter().filter(|it| {
+            (it.is_current || it.version_id.is_null()) && !conflict.copied.contains(&it.version_id)
         });
         let mut all: Vec<_> = hidden
             .map(|it| (it.clone(), SourceState::from(it)))
             .collect();
-        all.extend(dispute.relabelled.clone());
+        all.extend(conflict.relabelled.clone());
         for (version, seen) in all {
             let metadata = &self.engine.metadata;
             (metadata.record_import_seen(&version, seen, RecordReason::Latest)).await?;
@@ -345,7 +345,7 @@ fn unresolved(reason: String) -> AfterReturn {
     })
 }
 
-impl ConflictCause {
+impl KeyConflict {
     /// Builds the conflict's record. A choice that keeps the local state stays valid while only
     /// that state changes.
     fn difference(&self, key: &str, record: Option<&DifferenceRecord>) -> Difference {

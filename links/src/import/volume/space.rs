@@ -38,11 +38,11 @@ pub type RoomGauge = Box<dyn Fn(String) -> BoxFuture<'static, Option<Room>> + Se
 #[derive(Default)]
 pub(crate) struct SpaceLedger {
     gauge: OnceLock<RoomGauge>,
-    reserved: Mutex<Reserved>,
+    reserved: Mutex<ReservedBytes>,
 }
 
 #[derive(Default)]
-struct Reserved {
+struct ReservedBytes {
     /// Bytes reserved for the keys of admitted buckets whose copy has not begun.
     for_buckets: u64,
     in_flight: u64,
@@ -52,8 +52,8 @@ struct Reserved {
     period_began: Option<Instant>,
 }
 
-impl Reserved {
-    fn unmeasured(&mut self) -> u64 {
+impl ReservedBytes {
+    fn unmeasured_bytes(&mut self) -> u64 {
         let age = self.period_began.map_or(Duration::MAX, |it| it.elapsed());
         if age >= MEASUREMENT_LAG {
             self.recent = [
@@ -137,7 +137,7 @@ impl Space {
     }
 
     /// How much more space a copy of `bytes` needs, beside the other buckets that are being copied.
-    pub(super) async fn missing_for(&self, bytes: u64) -> u64 {
+    pub(super) async fn shortfall_for(&self, bytes: u64) -> u64 {
         let (room, own) = (self.room().await, *self.for_buckets.lock());
         let others = self.ledger.reserved.lock().for_buckets - own;
         self.shortfall(room, bytes.saturating_add(others))
@@ -147,7 +147,7 @@ impl Space {
     pub(super) async fn reserve_bucket(&self, bytes: u64) -> bool {
         let room = self.room().await;
         let mut reserved = self.ledger.reserved.lock();
-        let taken = reserved.for_buckets + reserved.unmeasured();
+        let taken = reserved.for_buckets + reserved.unmeasured_bytes();
         let fits = bytes == 0 || self.shortfall(room, bytes.saturating_add(taken)) == 0;
         if fits {
             reserved.for_buckets += bytes;
@@ -163,8 +163,8 @@ impl Space {
             let room = self.room().await;
             {
                 let mut reserved = self.ledger.reserved.lock();
-                let unmeasured = reserved.unmeasured();
-                if self.shortfall(room, bytes.saturating_add(unmeasured)) == 0 {
+                let unmeasured_bytes = reserved.unmeasured_bytes();
+                if self.shortfall(room, bytes.saturating_add(unmeasured_bytes)) == 0 {
                     let mut for_buckets = self.for_buckets.lock();
                     let used = bytes.min(*for_buckets);
                     (*for_buckets, reserved.for_buckets) =
@@ -172,7 +172,7 @@ impl Space {
                     reserved.in_flight += bytes;
                     return Some(Reservation(Arc::clone(&self.ledger), bytes));
                 }
-                if unmeasured == 0 || !self.is_release && self.shortfall(room, bytes) > 0 {
+                if unmeasured_bytes == 0 || !self.is_release && self.shortfall(room, bytes) > 0 {
                     return None;
                 }
             }
@@ -201,7 +201,7 @@ impl SpaceLedger {
                     return Err(needed - room.free_bytes);
                 }
                 let mut reserved = self.reserved.lock();
-                if reserved.unmeasured() <= room.free_bytes - needed {
+                if reserved.unmeasured_bytes() <= room.free_bytes - needed {
                     reserved.in_flight += bytes;
                     return Ok(Some(Reservation(Arc::clone(self), bytes)));
                 }
@@ -220,7 +220,7 @@ impl Drop for Space {
 impl Drop for Reservation {
     fn drop(&mut self) {
         let mut reserved = self.0.reserved.lock();
-        reserved.unmeasured();
+        reserved.unmeasured_bytes();
         reserved.in_flight -= self.1;
         reserved.recent[0] += self.1;
     }

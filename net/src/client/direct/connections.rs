@@ -32,7 +32,7 @@ pub(super) struct Connections {
 struct State {
     /// Idle connections, taken from the back. Used connections go to the back, because their TCP
     /// windows are already large.
-    idle: VecDeque<Idle>,
+    idle: VecDeque<IdleConnection>,
     waiters: VecDeque<oneshot::Sender<io::Result<Connection>>>,
     /// Handshakes that run or wait for their turn: at least one for each waiter.
     opening: usize,
@@ -40,7 +40,7 @@ struct State {
     requests: usize,
 }
 
-struct Idle {
+struct IdleConnection {
     connection: Connection,
     since: Instant,
     origin: Origin,
@@ -169,7 +169,7 @@ impl State {
                 _ => return,
             }
         }
-        let idle = Idle {
+        let idle = IdleConnection {
             connection,
             since: Instant::now(),
             origin,

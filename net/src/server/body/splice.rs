@@ -30,7 +30,7 @@ pub struct Pipe {
     unsent_bytes: usize,
     /// Only with TLS: the last piece that was read from the pipe, and its part that TLS has yet to take.
     piece: Vec<u8>,
-    untaken: Range<usize>,
+    unsent_range: Range<usize>,
     _permit: SemaphorePermit<'static>,
 }
 
@@ -48,7 +48,7 @@ impl Pipe {
             reader,
             unsent_bytes: len,
             piece: Vec::new(),
-            untaken: 0..0,
+            unsent_range: 0..0,
             _permit: permit,
         };
         Some((pipe, writer))
@@ -57,13 +57,13 @@ impl Pipe {
     /// Returns the next bytes of the pipe for TLS to encrypt. Never blocks, because the pipe was
     /// filled before it was queued.
     fn next_bytes(&mut self) -> io::Result<&[u8]> {
-        if self.untaken.is_empty() {
+        if self.unsent_range.is_empty() {
             let len = self.unsent_bytes.min(PIECE_BYTES);
             self.piece.resize(len, 0);
             self.reader.read_exact(&mut self.piece)?;
-            self.untaken = 0..len;
+            self.unsent_range = 0..len;
         }
-        Ok(&self.piece[self.untaken.clone()])
+        Ok(&self.piece[self.unsent_range.clone()])
     }
 }
 
@@ -140,7 +140,7 @@ impl Pipes {
         let written = write(&[before, &[IoSlice::new(pipe.next_bytes()?)]].concat());
         if let Poll::Ready(Ok(len)) = written {
             let taken = len.saturating_sub(before.iter().map(|it| it.len()).sum());
-            pipe.untaken.start += taken;
+            pipe.unsent_range.start += taken;
             pipe.unsent_bytes -= taken;
         }
         if pipe.unsent_bytes > 0 {

@@ -15,8 +15,8 @@ use super::Limits;
 use crate::server::abort::AbortReason;
 
 /// The reserve is this fraction of the limits, and one caller gets this fraction of the reserve.
-const PART_OF_LIMITS: usize = 8;
-const PART_OF_RESERVE: usize = 4;
+const RESERVE_DIVISOR: usize = 8;
+const CALLER_DIVISOR: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Reserve {
@@ -26,10 +26,10 @@ pub(crate) struct Reserve {
 
 impl Reserve {
     pub(crate) fn new(limits: &Limits) -> Self {
-        let size = limits.max_requests.min(limits.max_writes) / PART_OF_LIMITS;
+        let size = limits.max_requests.min(limits.max_writes) / RESERVE_DIVISOR;
         Self {
             permits: Arc::new(Semaphore::new(size)),
-            per_caller: size.div_ceil(PART_OF_RESERVE),
+            per_caller: size.div_ceil(CALLER_DIVISOR),
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) fn elements(headers: &HeaderMap) -> Vec<Hop> {
     let mut hops = Vec::new();
     for value in headers.get_all(FORWARDED) {
         let text = value.to_str().unwrap_or_default();
-        hops.extend(outside_quotes(text, ',').map(element));
+        hops.extend(split_unquoted(text, ',').map(element));
     }
     hops
 }
@@ -42,7 +42,7 @@ fn element(text: &str) -> Hop {
         address: None,
         scheme: None,
     };
-    for pair in outside_quotes(text, ';') {
+    for pair in split_unquoted(text, ';') {
         let Some((name, value)) = pair.trim().split_once('=') else {
             continue;
         };
@@ -91,7 +91,7 @@ fn node(text: &str) -> Option<SocketAddr> {
 }
 
 /// Splits at a character, but not within quotes.
-fn outside_quotes(text: &str, separator: char) -> impl Iterator<Item = &str> {
+fn split_unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let (mut quoted, mut escaped) = (false, false);
     text.split(move |c| {
         if escaped {

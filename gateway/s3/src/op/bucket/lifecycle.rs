@@ -222,7 +222,7 @@ impl LifecycleConfiguration {
         }
         let mut ids = BTreeSet::new();
         for (rule, number) in rules.iter().zip(1..) {
-            check(rule).map_err(|error| naming_rule(error, number))?;
+            check(rule).map_err(|error| with_rule_number(error, number))?;
             if !rule.id.is_empty() && !ids.insert(rule.id.clone()) {
                 let message = "Rule ID must be unique. Found same ID for more than one rule";
                 return Err(S3Error::invalid_argument(message, "ID", &rule.id));
@@ -303,7 +303,7 @@ fn check(rule: &LifecycleRule) -> Result<(), S3Error> {
 
 /// Adds the rule's number, because AWS's `InvalidRequest` messages do not say which of up to 1,000
 /// rules is wrong.
-fn naming_rule(error: S3Error, number: usize) -> S3Error {
+fn with_rule_number(error: S3Error, number: usize) -> S3Error {
     match error.code() {
         ErrorCode::InvalidRequest => S3Error::invalid_request(format!(
             "{} See LifecycleConfiguration/Rule[{number}].",

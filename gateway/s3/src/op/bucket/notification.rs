@@ -190,7 +190,7 @@ impl NotificationRule {
             ));
         }
         for event in &self.events {
-            if covered(event).next().is_none() {
+            if covered_events(event).next().is_none() {
                 return Err(S3Error::invalid_argument(
                     format!("A specified event is not supported for notifications: {event:.100}"),
                     "Event",
@@ -223,12 +223,12 @@ impl NotificationRule {
         let shares_an_event = || {
             self.events
                 .iter()
-                .flat_map(|event| covered(event))
+                .flat_map(|event| covered_events(event))
                 .any(|one| {
                     other
                         .events
                         .iter()
-                        .any(|event| covered(event).any(|two| one == two))
+                        .any(|event| covered_events(event).any(|two| one == two))
                 })
         };
         prefixes && suffixes && shares_an_event()
@@ -241,7 +241,7 @@ fn invalid(message: &'static str) -> S3Error {
 
 /// Returns the events that a name in a rule covers: the event itself, or all events that match a
 /// wildcard.
-fn covered(name: &str) -> impl Iterator<Item = &'static str> {
+fn covered_events(name: &str) -> impl Iterator<Item = &'static str> {
     let exact = EVENTS.iter().copied().filter(move |event| *event == name);
     // Accept `s3:ObjectCreated:*`, but not `s3:*` or `s3:Obj*`.
     let group = name
@@ -397,7 +397,7 @@ mod tests {
             ("s3:ObjectAccessed:*", 0),
             ("", 0),
         ] {
-            assert_eq!(covered(name).count(), count, "{name}");
+            assert_eq!(covered_events(name).count(), count, "{name}");
         }
     }
 

@@ -24,13 +24,13 @@ type Row = Arc<(Version, Option<LocatedSlice>)>;
 
 /// The result of one lookup of many keys.
 #[derive(Default)]
-pub(crate) struct FoundMany {
+pub(crate) struct BatchLookup {
     rows: HashMap<Vec<u8>, Row>,
     /// Whether a key that is absent from `rows` is known to have no object.
     is_complete: bool,
 }
 
-impl FoundMany {
+impl BatchLookup {
     /// Returns the key's row, if any. The outer `None` means that the key needs a separate lookup.
     pub(crate) fn get(&self, key: &ObjectKey) -> Option<Option<&Row>> {
         Some(self.rows.get(key.as_bytes())).filter(|row| row.is_some() || self.is_complete)
@@ -80,7 +80,7 @@ impl Handler {
         (name, bucket): (&BucketName, &Bucket),
         keys: &[&[u8]],
         window_bytes: u64,
-    ) -> Result<FoundMany, S3Error> {
+    ) -> Result<BatchLookup, S3Error> {
         let base = Base::of(name, bucket);
         let found = match base {
             None | Some(Base::Source) => {
@@ -97,7 +97,7 @@ impl Handler {
             }
         };
         match found {
-            Ok(rows) => Ok(FoundMany {
+            Ok(rows) => Ok(BatchLookup {
                 rows: rows
                     .into_iter()
                     // Leave imported objects to a separate lookup, because the source may have a
@@ -108,7 +108,7 @@ impl Handler {
                 is_complete: base != Some(Base::Source),
             }),
             // One damaged row must not fail the other objects.
-            Err(MetadataError::Corrupt(_)) => Ok(FoundMany::default()),
+            Err(MetadataError::Corrupt(_)) => Ok(BatchLookup::default()),
             Err(error) => Err(Target::bucket(name).error(error)),
         }
     }
