@@ -30,7 +30,7 @@ pub(crate) struct Client {
 }
 
 impl Blobs {
-    /// Announces a later [`Blobs::get_on`] of this download. Its read-ahead starts once that of the
+    /// Announces a later [`Blobs::get_continued`] of this download. Its read-ahead starts once that of the
     /// earlier gets has reached their end. Errors are reported by the later call. Has no effect
     /// without [`Blobs::for_download`].
     pub fn announce(&self, location: BlobLocation, range: Range<u64>) {

@@ -13,7 +13,7 @@
 //!   lock loses the lock after five seconds.
 //! - **A lock is a separate statement that precedes the reads it protects.** A statement sees the
 //!   data that was committed when it began, not the commits that it waited for.
-//!   [`Tx::fetch_in_turn`] sends the lock and the reads in one message.
+//!   [`Tx::run_sequentially`] sends the lock and the reads in one message.
 //! - **These locks come before all row locks**, in this order: lease, bucket, policy, upload,
 //!   choice of the wrapping master key, master key, blobs.
 //! - **A transaction takes few of them.** The server keeps all locks in one table, which is sized

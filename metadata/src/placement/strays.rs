@@ -226,7 +226,7 @@ pub(crate) fn insertion(drive: u32, fragment: &FragmentId, not_before_ms: u64) -
 }
 
 /// Records strays for the fragments that late writers may still store, for debts that are about to
-/// be deleted. See [`super::debts::forget_stale`].
+/// be deleted. See [`super::debts::delete_stale`].
 pub(super) fn record_for_stale_debts<'v>(
     tx: &Tx<'_>,
     blob: &'v BlobId,

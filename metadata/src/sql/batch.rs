@@ -123,7 +123,7 @@ impl FetchedRows {
 }
 
 impl Tx<'_> {
-    /// Runs the statements as [`Tx::fetch_in_turn`] does.
+    /// Runs the statements as [`Tx::run_sequentially`] does.
     pub(crate) async fn fetch_batch(&mut self, reads: &Reads<'_>) -> Result<FetchedRows> {
         reads.results(self.fetch_sequentially(&reads.statements).await?)
     }

@@ -101,7 +101,7 @@ impl PartReader {
 impl Handler {
     /// Returns this write's position in the order of arrival, relative to running uploads of
     /// unknown length to the same key. Every commit that replaces or deletes a key's current
-    /// version passes it to [`Arrival::overtake`], so that such an upload can't overwrite a write
+    /// version passes it to [`Arrival::commit_unstreamed`], so that such an upload can't overwrite a write
     /// that arrived after it.
     pub(crate) fn position_among_streams(&self, bucket: &str, key: &[u8]) -> Option<Arrival> {
         self.request.other_write.as_ref()?.at(bucket, key)

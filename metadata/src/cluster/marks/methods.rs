@@ -15,7 +15,7 @@ use crate::handle::{Metadata, run_command, run_query};
 
 /// Marks.
 impl Metadata {
-    /// The epoch and the records of all drives; `None` before [`Metadata::name_epoch`].
+    /// The epoch and the records of all drives; `None` before [`Metadata::ensure_epoch_id`].
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
         // The flag says that an asynchronous PostgreSQL standby was promoted, which may have lost

@@ -251,7 +251,7 @@ impl<'c> KeyChange<'c> {
     }
 
     /// Returns the statements of [`Self::send`], so that the caller can pass those of many changes
-    /// to [`Tx::fetch_in_turn`]. The caller updates the bucket's totals itself.
+    /// to [`Tx::run_sequentially`]. The caller updates the bucket's totals itself.
     pub(crate) fn in_turn(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
         assert!(self.uid_to_free().is_none(), "the slices must be queued");
         [self.first_writes(tx), self.writes(tx), self.last_writes(tx)].concat()

@@ -28,7 +28,7 @@ use crate::sql::Connection;
 /// checking only the last is not enough.
 const MAX_REMEMBERED_OPS: usize = 1024;
 
-/// Older attempts are not checked. This is far less than [`crate::command::OUTCOME_KEPT`], after
+/// Older attempts are not checked. This is far less than [`crate::command::OUTCOME_RETENTION`], after
 /// which their rows are deleted anyway.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 
