@@ -39,10 +39,7 @@ impl FromStr for ReadMode {
             ("session", _) => Ok(Self::Session),
             ("local", _) => Ok(Self::Local),
             (_, Some((name, bound))) if name.trim() == "bounded" => {
-                let bound = humantime::parse_duration(bound).map_err(|_| InvalidReadMode)?;
-                // The mode is stored as text, in whole milliseconds.
-                let ms = u64::try_from(bound.as_millis()).map_err(|_| InvalidReadMode)?;
-                Ok(Self::Bounded(Duration::from_millis(ms)))
+                duration(bound).map(Self::Bounded).ok_or(InvalidReadMode)
             }
             _ => Err(InvalidReadMode),
         }
@@ -68,6 +65,15 @@ impl fmt::Display for ReadMode {
     }
 }
 
+/// Parses a number with a unit, rounded to milliseconds. Clients compute these numbers, so any
+/// decimal is accepted. `humantime` refuses `.5s` and `0.333h`.
+fn duration(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
+    let (_, unit_ms) = UNITS_MS.into_iter().find(|(name, _)| *name == unit)?;
+    let ms = number.trim().parse::<f64>().ok()? * f64::from(unit_ms);
+    (ms >= 0.0).then(|| Duration::from_millis(ms.round() as u64))
+}
+
 const UNITS_MS: [(&str, u32); 5] = [
     ("d", 86_400_000),
     ("h", 3_600_000),
@@ -87,6 +93,8 @@ mod tests {
             ("session", "session"),
             ("LOCAL", "local"),
             ("bounded = 1.5 s", "bounded=1500ms"),
+            ("bounded=.5s", "bounded=500ms"),
+            ("bounded=0.333h", "bounded=1198800ms"),
             ("bounded=120s", "bounded=2m"),
             ("bounded=0ms", "bounded=0s"),
         ] {
