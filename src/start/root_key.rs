@@ -289,11 +289,10 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Option<KeyPair>> {
             file.display()
         );
     }
-    let variables = assignments(&text);
+    // The first line for a name counts, as the manual says.
     let value = |name: &str| {
-        variables
-            .get(&format!("export {name}"))
-            .cloned()
+        text.lines()
+            .find_map(|line| assignments(line).remove(&format!("export {name}")))
             .with_context(|| format!("{} has no line `export {name}=...`", file.display()))
     };
     let pair = KeyPair::import(value(ACCESS_KEY)?, value(SECRET_KEY)?)
@@ -403,6 +402,17 @@ mod tests {
             !format!("{error:#}").contains("minio admin"),
             "a secret is not repeated"
         );
+    }
+
+    #[test]
+    fn a_key_that_is_added_above_the_old_one_replaces_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, other) = (folder.path().join("old.env"), folder.path().join("new.env"));
+        find_or_create(None, &file, CLUSTER).unwrap();
+        let new = find_or_create(None, &other, CLUSTER).unwrap();
+        let both = [&other, &file].map(|it| fs::read_to_string(it).unwrap());
+        fs::write(&file, both.concat()).unwrap();
+        assert_eq!(find_or_create(None, &file, CLUSTER).unwrap().pair, new.pair);
     }
 
     #[test]
