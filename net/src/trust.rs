@@ -7,6 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use holdfast_runtime::read_pem;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
@@ -53,8 +54,9 @@ impl Trust {
             file: file.to_owned(),
             reason,
         };
-        let found = CertificateDer::pem_file_iter(file)
-            .and_then(Iterator::collect)
+        let pem = read_pem(file).map_err(|error| no_certificate(format!("I/O error: {error}")))?;
+        let found = CertificateDer::pem_slice_iter(pem.as_bytes())
+            .collect::<Result<_, _>>()
             .map_err(|error| no_certificate(error.to_string()))?;
         Self::new(found, Names::Ignored).map_err(|error| match error {
             TlsError::NoRoots => no_certificate("the file contains no certificate".to_owned()),
@@ -65,8 +67,9 @@ impl Trust {
     /// Also accepts a server that presents a certificate in `file`, if that can be read.
     #[must_use]
     pub fn or_server_in(mut self, file: &Path) -> Self {
+        let pem = read_pem(file).unwrap_or_default();
         self.certificates
-            .extend(CertificateDer::from_pem_file(file).ok());
+            .extend(CertificateDer::from_pem_slice(pem.as_bytes()).ok());
         self
     }
 
@@ -123,4 +126,21 @@ impl ServerCertVerifier for Trust {
     }
 
     verify_handshake_signatures!();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_authorities_may_have_a_byte_order_mark_and_comments_in_any_encoding() {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let pem = made.cert.pem().replace('\n', "\r\n");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let content = [b"\xEF\xBB\xBF", pem.as_bytes(), b"# caf\xE9\r\n"].concat();
+        std::fs::write(&file, content).unwrap();
+
+        let trust = Trust::of_file(file.path()).unwrap();
+        assert_eq!(trust.certificates, [made.cert.der().clone()]);
+    }
 }

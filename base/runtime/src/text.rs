@@ -11,6 +11,16 @@ pub fn read_text(file: impl AsRef<Path>) -> io::Result<String> {
     decode_text(&std::fs::read(file)?)
 }
 
+/// Reads a PEM file, without its byte order mark. Bytes that are not text are replaced and not
+/// refused, because the comments around the PEM sections may be in any encoding.
+///
+/// # Errors
+/// If the file can't be read.
+pub fn read_pem(file: impl AsRef<Path>) -> io::Result<String> {
+    let bytes = std::fs::read(file)?;
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+}
+
 /// Decodes the content of a text file, without its byte order mark.
 ///
 /// # Errors

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_macros::boxed;
-use holdfast_runtime::decode_text;
+use holdfast_runtime::read_pem;
 use parking_lot::{Mutex, RwLock};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
@@ -460,13 +460,11 @@ const NEW_PAIR: &str = "Have a new certificate issued, or create a self-signed o
      -nodes -days 365 -subj /CN=HOST -addext subjectAltName=DNS:HOST -keyout new.key -out new.crt`";
 
 fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let content = std::fs::read(path).map_err(|source| TlsError::Unreadable {
+    let pem = read_pem(path).map_err(|source| TlsError::Unreadable {
         path: path.to_owned(),
         source,
     })?;
-    // Content that is not valid text goes to the PEM parser unchanged. The parser skips comments in
-    // any encoding, and the error for a DER file says how to convert it.
-    Ok(decode_text(&content).map_or(content, String::into_bytes))
+    Ok(pem.into_bytes())
 }
 
 /// HTTP/1.1 is preferred, as in S3 itself. Most clients offer both, and with HTTP/1.1 each transfer

@@ -198,7 +198,8 @@ fn connect(endpoint: Option<String>) -> anyhow::Result<Client> {
         );
     };
     let read = |file: String| {
-        std::fs::read_to_string(&file).with_context(|| format!("can't read AWS_CA_BUNDLE, {file}"))
+        holdfast_runtime::read_pem(&file)
+            .with_context(|| format!("can't read AWS_CA_BUNDLE, {file}"))
     };
     let ca_pem = variable(&["AWS_CA_BUNDLE"]).map(read).transpose()?;
     let url = endpoint.or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
