@@ -25,7 +25,7 @@ pub(super) struct Handler {
     pub(super) request: Arc<Request>,
     /// The origin of writes, for the change log. Empty for reads.
     pub(super) origin: Origin,
-    /// Which other regions the request requires to have a write before it is acknowledged, in
+    /// The other regions that must have a write before this request is acknowledged, in
     /// addition to the storage policy's requirement.
     pub(super) commit: CommitMode,
     pub(super) mode: WriteMode,
@@ -110,8 +110,8 @@ impl Handler {
         handler
     }
 
-    /// Returns the bucket for which the request was authorized. Only an internal request needs a
-    /// query.
+    /// Returns the bucket for which the request was authorized. Only an internal request must
+    /// read it from the database.
     pub(super) async fn bucket_context(
         &self,
         name: &BucketName,

@@ -2,7 +2,8 @@
 //! page cache.
 //!
 //! Sync times are not enough: a RAID controller's cache makes hard disk syncs fast, and a drive
-//! that is only read has none. A drive is assumed to seek until its reads show otherwise. ZFS and
+//! that receives no writes has no syncs to time.
+//! A drive is assumed to seek until its reads show otherwise. ZFS and
 //! NFS do not report cache misses, so they are always assumed to seek.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -19,7 +20,8 @@ const QUICK_MISS: Duration = Duration::from_micros(1500);
 /// has mostly slow misses, but a hard disk has hardly any fast ones.
 const QUICK_SCORE: u8 = 12;
 const MAX_SCORE: u8 = 3 * QUICK_SCORE;
-/// The first this many misses are all timed. After that, a drive that seeks times only one miss in
+/// Every cache miss is timed until there have been this many.
+/// After that, a drive that seeks times only one miss in
 /// `SAMPLE_EVERY`, because the separate read for the timing costs a hard disk an extra seek.
 const FIRST_MISSES: u64 = 8;
 const SAMPLE_EVERY: u64 = 32;
@@ -64,7 +66,7 @@ impl Core {
             return;
         }
         let began = Instant::now();
-        // The read that follows reports an error.
+        // An error is ignored here, because the caller's own read will meet it and report it.
         if file.read_at(&mut [0], 0).is_ok() {
             self.seek_time.record_miss(began.elapsed());
         }

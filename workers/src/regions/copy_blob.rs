@@ -6,7 +6,7 @@
 //!
 //! One process of the region holds the *lease* for copying, and others may help it. A *term* is one
 //! uninterrupted period of holding the lease. A *lane* limits the concurrent copies from one source
-//! region, and a copy's *turn* is its priority class.
+//! region.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -7,7 +7,8 @@
 //! That amount is its *window*. Fewer copies may *transfer* data at once, which bounds memory and
 //! requests to the nodes. [`Blobs`] bounds the bytes in flight on the link, for all reads together.
 //!
-//! A copy's *turn* is its [`CopyPriority`]: awaited by a request, a new write, or an older object.
+//! A copy has one of three priorities ([`CopyPriority`]): a request waits for it, it belongs to a
+//! new write, or it belongs to an older object.
 //! One copy of each priority can always run, so that copying huge old blobs never blocks new
 //! writes.
 //!
