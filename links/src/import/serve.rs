@@ -82,7 +82,7 @@ impl ImportSource for Remotes {
                 engine.follow_deletes(bucket, key, Disposal::Remove).await?
             }
             CopyUp::Labels(id) => {
-                drop(none_if_ended(engine.refresh_labels(bucket, key, id).await)?)
+                none_if_ended(engine.refresh_labels(bucket, key, id).await)?;
             }
             CopyUp::Seen(id) => {
                 none_if_ended(engine.record_before_change(bucket, key, id).await)?;

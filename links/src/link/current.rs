@@ -103,7 +103,7 @@ impl<'a> Reconciler<'a> {
             && !mutant::active(Mutant::LinkReplacesUnseen)
         {
             return self
-                .conflict_cause(ConflictCause::WrittenThere, version, there)
+                .resolve_conflict(ConflictCause::WrittenThere, version, there)
                 .await;
         }
         self.replace(version, there).await.map(|()| true)
@@ -163,7 +163,7 @@ impl<'a> Reconciler<'a> {
         match conflict_cause {
             None => self.replace(Some(version), &there).await,
             Some(conflict_cause) if self.is_newest(version) => self
-                .conflict_cause(conflict_cause, Some(version), &there)
+                .resolve_conflict(conflict_cause, Some(version), &there)
                 .await
                 .map(drop),
             // This version is not the key's current one, which no replication rule selects.
@@ -194,7 +194,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Carries out the operator's choice, or reports the difference. Returns whether `version` was sent.
-    pub(super) async fn conflict_cause(
+    pub(super) async fn resolve_conflict(
         &mut self,
         conflict_cause: ConflictCause,
         version: Option<&'a Version>,

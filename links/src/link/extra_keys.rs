@@ -85,7 +85,7 @@ impl Reconciler<'_> {
         {
             return Ok(());
         }
-        self.conflict_cause(ConflictCause::OnlyThere, None, &there)
+        self.record_conflict(ConflictCause::OnlyThere, None, &there)
             .await
             .map(drop)
     }

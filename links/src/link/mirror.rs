@@ -83,7 +83,8 @@ impl<'a> Reconciler<'a> {
         ) {
             (Some(sent), _) => self.confirm(sent, there).await?,
             (None, Some(conflict_cause)) => {
-                drop(self.conflict_cause(conflict_cause, current, &there).await?)
+                self.resolve_conflict(conflict_cause, current, &there)
+                    .await?;
             }
             (None, None) => drop(self.send_next(current, &there).await?),
         }

@@ -179,7 +179,7 @@ impl<'a> Reconciler<'a> {
             // write arrives.
             Some(_) => ConflictCause::WrittenThere,
         };
-        self.conflict_cause(conflict_cause, Some(version), &there)
+        self.resolve_conflict(conflict_cause, Some(version), &there)
             .await
             .map(drop)
     }
