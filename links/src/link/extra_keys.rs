@@ -85,7 +85,7 @@ impl Reconciler<'_> {
         {
             return Ok(());
         }
-        self.record_conflict(ConflictCause::OnlyThere, None, &there)
+        self.resolve_conflict(ConflictCause::OnlyThere, None, &there)
             .await
             .map(drop)
     }
