@@ -22,6 +22,7 @@ use holdfast_admin::settings::https::Https;
 use holdfast_admin::settings::master_keys::MasterKeys;
 use holdfast_admin::storage::nodes::NodeReadiness;
 use holdfast_admin::{Admin, AdminFacts, RequestHealth};
+use holdfast_gateway::usage::Usage;
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_types::{Clock, ClusterId, Layout, Region};
@@ -53,6 +54,8 @@ pub(crate) struct Cluster {
     pub(crate) reads: Option<ReadsReporter>,
     pub(crate) https: Https,
     pub(crate) requests: RequestHealth,
+    /// Shared with a gateway that served from a standby before, which could not save its counts.
+    pub(crate) usage: Usage,
 }
 
 impl Cluster {

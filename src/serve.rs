@@ -14,6 +14,7 @@ use holdfast_admin::settings::https::Https;
 use holdfast_admin::storage::journal_size;
 use holdfast_admin::{Admin, Api, RequestHealth};
 use holdfast_gateway::listeners;
+use holdfast_gateway::usage::Usage;
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::{Listener, Transport};
@@ -214,6 +215,7 @@ impl SingleServer {
             metadata: prepared.metadata,
             master_keys: prepared.master_keys,
             root_access_key: prepared.root.pair.access_key,
+            usage: Usage::new(prepared.clock.now_ms()),
             clock: prepared.clock,
             reads: None,
             requests,
@@ -269,6 +271,7 @@ impl SingleServer {
     /// another database.
     async fn stop(self) -> Result<(), MarkError> {
         drop((self.alerts, self.tasks));
+        self.roles.gateway.save_usage().await;
         self.roles.stop().await;
         let marker_result = self.node.stop().await;
         self.metadata.close().await;

@@ -20,6 +20,7 @@ mod maintenance;
 mod minio_volume;
 mod passed_denies;
 pub(crate) mod processes;
+mod quotas;
 mod regions;
 mod runbooks;
 pub(crate) mod safe_points;
@@ -84,6 +85,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(database::drills::findings(facts));
         findings.extend(database::old_transaction::finding(facts));
         findings.extend(history::findings(facts));
+        findings.extend(quotas::findings(facts));
         findings.extend(passed_denies::findings(facts));
         findings.extend(links::findings(facts));
         findings.extend(minio_volume::findings(facts));

@@ -30,10 +30,11 @@ pub mod status;
 pub mod storage;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod webhooks;
 
 pub use self::catalog::{AdminFacts, Catalog};
-pub use self::http::access::allowed_actions;
+pub use self::http::access::{AllowedActions, allowed_actions};
 pub use self::http::front::{BalancerCheck, GatewayFront, LocalWorker, WaitingFront, watch_peers};
 pub use self::http::listener::{AdminService, serve_admin};
 pub use self::http::open::{MetricsReaders, check_token_file};

@@ -61,6 +61,7 @@ impl Admin {
         repair::export(self, &mut page);
         let background = facts.background.unwrap_or_default();
         history::export(&background.history, &mut page);
+        buckets::export_quotas(&background.quotas, &mut page);
         links::export(&background.links, &mut page);
         regions::export_safe_points(&background.history.points, &background.lags, &mut page);
         regions::export(background.lags, &mut page);

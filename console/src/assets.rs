@@ -71,7 +71,6 @@ const FILES: &[(&str, &str)] = files![
     "operations/replication.js",
     "operations/safe_points.js",
     "operations/services.js",
-    "operations/space.js",
     "operations/topology.js",
     "operations/work.js",
     "settings/access.js",
@@ -85,6 +84,9 @@ const FILES: &[(&str, &str)] = files![
     "storage/page.js",
     "storage/preview.js",
     "style.css",
+    "usage/folders.js",
+    "usage/page.js",
+    "usage/space.js",
 ];
 
 /// One ETag for all files, so that a browser reloads all of them after an upgrade.

@@ -8,7 +8,7 @@
 //! token is derived from the cookie, so it is not stored either.
 
 use axum::body::Body;
-use holdfast_admin::allowed_actions;
+use holdfast_admin::{AllowedActions, allowed_actions};
 use holdfast_iam::oidc::AuthorizationCode;
 use holdfast_metadata::identity::SessionFilter;
 use holdfast_metadata::identity::console::{
@@ -57,7 +57,8 @@ struct SessionView<'a> {
     /// Whether the key is temporary and ends with this session.
     is_temporary: bool,
     now_ms: u64,
-    admin_actions: Vec<&'static str>,
+    #[serde(flatten)]
+    allowed: AllowedActions,
     region: &'a str,
     s3_url: String,
     is_s3_url_configured: bool,
@@ -208,7 +209,7 @@ impl Console {
             access_key: user.access_key(),
             is_temporary: user.token.is_some(),
             now_ms,
-            admin_actions: allowed_actions(identity, client.origin(), now_ms, &self.parts.region),
+            allowed: allowed_actions(identity, client.origin(), now_ms, &self.parts.region),
             region: &self.parts.region,
             s3_url: self.s3_origin(request),
             is_s3_url_configured: self.parts.public_url.is_some(),

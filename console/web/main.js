@@ -19,21 +19,21 @@ import { tray } from "./objects/tray.js";
 import { linksPage } from "./operations/links.js";
 import { overviewPage } from "./operations/overview.js";
 import { replicationPage } from "./operations/replication.js";
-import { spacePage } from "./operations/space.js";
 import { topologyPage } from "./operations/topology.js";
 import { workPage } from "./operations/work.js";
 import { settingsPage } from "./settings/page.js";
 import { signIn } from "./sign_in.js";
 import { storagePage } from "./storage/page.js";
+import { mayReadUsage, usagePage } from "./usage/page.js";
 
 /** An address with `at`, or with an alias as its bucket, gets the read-only page. */
 function byTime(present, past) {
   return (params) => splitAlias(params).at ? past(splitAlias(params)) : present(params);
 }
 
-/** The first of a section's pages is its link. A section needs one of its admin actions, if it has any. */
+/** The first of a section's pages is its link. A section needs one of its admin actions, if it has any, `or` a test. */
 const SECTIONS = [
-  { title: "Overview", symbol: "overview", needs: ["GetStatus"], pages: { overview: overviewPage, space: spacePage } },
+  { title: "Overview", symbol: "overview", needs: ["GetStatus"], pages: { overview: overviewPage } },
   {
     title: "Buckets",
     symbol: "bucket",
@@ -47,6 +47,7 @@ const SECTIONS = [
     },
   },
   { title: "Share links", symbol: "link", pages: { shares: sharesPage } },
+  { title: "Usage", symbol: "chart", needs: ["GetSpace"], or: mayReadUsage, pages: { usage: usagePage } },
   { title: "Storage policies", symbol: "layers", needs: ["ListStoragePolicies"], pages: { storage: storagePage } },
   { title: "Topology", symbol: "topology", needs: ["GetTopology"], pages: { topology: topologyPage } },
   { title: "Replication", symbol: "replication", needs: ["GetReplication"], pages: { replication: replicationPage } },
@@ -66,7 +67,7 @@ let visits = 0;
 
 async function show() {
   const visit = ++visits;
-  const allowed = SECTIONS.filter((it) => it.needs?.some(may) ?? true);
+  const allowed = SECTIONS.filter((it) => (it.needs?.some(may) ?? true) || it.or?.());
   const start = (section) => Object.keys(section.pages)[0];
   const route = currentRoute();
   const page = route.page || start(allowed[0]);

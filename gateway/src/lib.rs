@@ -12,3 +12,4 @@ pub mod outcomes;
 pub mod pipeline;
 pub mod rate;
 pub mod request;
+pub mod usage;

@@ -60,6 +60,7 @@ use crate::metrics::Metrics;
 use crate::outcomes::PROBE_HEADER;
 use crate::pipeline::service::S3Service;
 use crate::rate::{Metered, Meters, RateLimits};
+use crate::usage::{Counters, Usage};
 
 pub use self::minio::HealthProbe;
 pub use self::read_modes::LocalStore;
@@ -115,6 +116,7 @@ pub struct Pipeline {
     clock: Arc<dyn Clock>,
     metrics: Metrics,
     limits: RateLimits,
+    usage: Usage,
 }
 
 impl Pipeline {
@@ -133,6 +135,7 @@ impl Pipeline {
             alternative: None,
             audit: AuditLog::in_memory(String::new(), Arc::clone(&parts.clock)),
             websites: None,
+            usage: Usage::new(parts.clock.now_ms()),
             console: None,
             verifier: parts.verifier,
             addressing: parts.addressing,
@@ -162,6 +165,13 @@ impl Pipeline {
     #[must_use]
     pub fn with_audit(mut self, audit: AuditLog) -> Self {
         self.audit = audit;
+        self
+    }
+
+    /// Counts requests in `usage`.
+    #[must_use]
+    pub fn with_usage(mut self, usage: Usage) -> Self {
+        self.usage = usage;
         self
     }
 
@@ -290,6 +300,7 @@ impl Pipeline {
         };
         watch.finish();
         outcomes.record(head, operation, result.as_ref().err());
+        plan.usage.count_result(&result);
         let mut response = result.unwrap_or_else(|error| {
             let error = minio::with_hint(head, error);
             span.record("code", error.code().as_str());
@@ -492,12 +503,16 @@ const PREFLIGHT: &str = "Preflight";
 /// The operation label for requests that match no supported operation.
 const UNROUTED: &str = "Unrouted";
 
-/// Charges the response body to the request's rate limits, if it has any.
-fn metered(result: Response<ResponseBody>, meters: Meters) -> Response<ResponseBody> {
-    if meters.is_none() {
+/// Charges the response body to the request's rate limits, and counts it as the usage of a download.
+fn metered(
+    result: Response<ResponseBody>,
+    meters: Meters,
+    download: Option<Arc<Counters>>,
+) -> Response<ResponseBody> {
+    if meters.is_none() && download.is_none() {
         return result;
     }
-    result.map(|body| Metered::new(body, meters).boxed_unsync())
+    result.map(|body| Metered::new(body, meters).sent_for(download).boxed_unsync())
 }
 
 fn audit_target(trail: &Trail, head: &Parts, route: &Route) {

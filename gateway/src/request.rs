@@ -21,6 +21,7 @@ use crate::access::{Facts, action_of};
 use crate::audit::Trail;
 use crate::pipeline::{Arrival, OtherWrite};
 use crate::rate::Meters;
+use crate::usage::Usage;
 
 /// An authenticated or anonymous request, with the buckets that it names.
 #[derive(Debug, Clone)]
@@ -46,6 +47,8 @@ pub struct Request {
     /// The rate limits of a provisionally admitted request. They are charged once access to an
     /// object is granted.
     pub(crate) meters: Meters,
+    /// Notes the folders that a client reads.
+    pub(crate) usage: Option<Usage>,
     /// Whether the server itself made the request. Its buckets are then not loaded in advance.
     pub(crate) is_internal: bool,
     /// Set for a PutObject of unknown length.
@@ -77,6 +80,7 @@ impl Request {
             facts: Facts::bare(OperationKind::GetObject),
             trail: Trail::default(),
             meters: Meters::default(),
+            usage: None,
             is_internal: true,
             arrival: None,
             other_write: None,

@@ -35,6 +35,7 @@ mod schema;
 pub mod snapshots;
 mod sql;
 mod uploads;
+pub mod usage;
 
 pub use config::postgres_url::{NotPostgres, PostgresUrl};
 pub use config::{Failover, MetadataConfig};

@@ -62,6 +62,17 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         )],
     ),
     (
+        "holdfast admin usage",
+        &[
+            (
+                "Bill the teams for January",
+                "--by account --to 2027-01-31 --csv",
+            ),
+            ("Find the busiest key", "--by key --minutes 5"),
+            ("Find cold data", "--folders films --sizes"),
+        ],
+    ),
+    (
         "holdfast admin verify",
         &[("Read and check every stored byte", "--deep")],
     ),

@@ -18,6 +18,7 @@ use holdfast_admin::{AdminFacts, KeyPair, RequestHealth};
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
+use holdfast_gateway::usage::Usage;
 use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, StorageReport};
 use holdfast_metadata::{
@@ -62,6 +63,7 @@ pub(super) struct JoinConfig {
     pub(super) data: Arc<DataFolder>,
     peers: PeerIdentity,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) usage: Usage,
     /// The storage node in this process, if there is one.
     pub(super) own_node: Weak<NodeApi>,
     pub(super) own_drives: Option<OwnDrives>,
@@ -106,6 +108,7 @@ impl JoinConfig {
         config.postgres_connections = settings.metadata_connections;
         config.local_reads = roles.contains(&ProcessRole::Gateway);
         let data = DataFolder::lock(&settings.data)?;
+        let clock = Arc::new(MachineClock::default());
         Ok(Self {
             roles,
             url,
@@ -115,7 +118,8 @@ impl JoinConfig {
             data: Arc::new(data),
             planned_settings: first_start::plan_cluster(&settings.requested)?,
             peers: settings.peers.client_identity(peer)?,
-            clock: Arc::new(MachineClock::default()),
+            usage: Usage::new(clock.now_ms()),
+            clock,
             own_node: Weak::new(),
             own_drives: None,
         })
@@ -305,6 +309,7 @@ impl JoinedProcess {
             reads,
             https,
             requests,
+            usage: join_config.usage.clone(),
         };
         let facts = cluster.facts(settings);
         Ok(Self {

@@ -246,6 +246,7 @@ impl Member {
         }
         drop((journal_task, renewal_task, https_sync_task, peer_watch_task));
 
+        roles.gateway.save_usage().await;
         if admin.is_none() {
             flush_journal(journal_writer(&joined)).await;
         }

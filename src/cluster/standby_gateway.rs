@@ -97,6 +97,7 @@ impl StandbyGateway {
             reads: None,
             https: waiting.listeners.https.clone().with_peers(peers),
             requests: RequestHealth::new(this_process(), settings.alerts.delay()),
+            usage: join_config.usage.clone(),
         };
         let roles = Roles::start(RoleParts {
             cluster: &cluster,

@@ -49,6 +49,8 @@ pub(crate) struct Gateway {
     pub(crate) rate_limits: Arc<RateLimitReloader>,
     rate_limit_task: JoinHandle<()>,
     outcome_task: JoinHandle<()>,
+    /// `None` without a database leader.
+    usage_task: Option<JoinHandle<()>>,
     pub(super) has_shared_compat: Arc<AtomicBool>,
     compat_task: JoinHandle<()>,
     damage_reports: JoinHandle<()>,
@@ -100,6 +102,7 @@ impl Gateway {
         rate_limits.read().await.context("can't read rate limits")?;
         let compat = SharedCompat::new(source.clone(), &settings.s3);
         compat.read().await.context("can't read minio_compat")?;
+        let save_usage = || tokio::spawn(cluster.usage.clone().run(metadata.clone()));
         Ok(Self {
             cluster: cluster.clone(),
             operations,
@@ -117,6 +120,7 @@ impl Gateway {
                     .clone()
                     .track_client_requests(metrics.clone()),
             ),
+            usage_task: parts.standby.is_none().then(save_usage),
             traffic: TrafficHistory::start(metrics.clone(), Arc::clone(clock)),
             metrics,
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
@@ -165,6 +169,7 @@ impl Gateway {
         })
         .with_iam(iam.with_optional_role(settings.minio_compat))
         .with_audit(self.audit.clone())
+        .with_usage(self.cluster.usage.clone())
         .with_document_budget(self.blobs.documents().clone())
         .with_websites(&settings.website_domains);
         pipeline.with_read_modes(Arc::new(operations))
@@ -193,11 +198,21 @@ impl Gateway {
         }
     }
 
+    /// Saves the last counts. Call this after the listeners have stopped, and before the metadata
+    /// journal is flushed.
+    pub(crate) async fn save_usage(&self) {
+        let saved = self.cluster.usage.save(&self.cluster.metadata);
+        if !matches!(tokio::time::timeout(USAGE_DEADLINE, saved).await, Ok(Ok(_))) {
+            tracing::warn!("can't save the usage: reports will lack this gateway's last requests");
+        }
+    }
+
     /// Waits for the audit events, commits and clean-ups that requests left behind.
     pub(super) async fn drain(&self) {
         self.audit.close().await;
         self.rate_limit_task.abort();
         self.outcome_task.abort();
+        self.usage_task.iter().for_each(JoinHandle::abort);
         self.compat_task.abort();
         self.provider_watch.abort();
         if tokio::time::timeout(DRAIN_DEADLINE, self.operations.drain())
@@ -257,6 +272,8 @@ fn codec() -> Vectorized {
 const S3_SERVICE: &str = "s3";
 /// How long a shutdown waits for commits and clean-ups whose clients have disconnected.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(30);
+/// How long a shutdown waits for the usage to be saved.
+const USAGE_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a shutdown waits for damage reports to be written. It is short, because later reads
 /// find the damage again.
 const DAMAGE_REPORTS_DEADLINE: Duration = Duration::from_millis(500);

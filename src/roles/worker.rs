@@ -21,7 +21,8 @@ use holdfast_workers::{
     InventoryReport, InventoryTiming, Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives,
     Marks, MetadataMaintenance, MoveWorker, Notifier, ParityReport, ParitySampler, RebalanceHandle,
     Rebalancer, ReencodeHandle, Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport,
-    Sampler, SpreadHandle, Spreader, SweepPolicy, Sweeper, WebhookBoard, WorkerConfig, Workers,
+    Sampler, SpreadHandle, Spreader, SweepPolicy, Sweeper, UsageHistory, WebhookBoard,
+    WorkerConfig, Workers,
 };
 use tokio::sync::watch;
 
@@ -302,6 +303,10 @@ fn start_cleanup(workers: &Workers, context: &WorkerContext<'_>, config: &Worker
     workers.start(MetadataMaintenance::expire_uploads(metadata.clone()));
     workers.start(MetadataMaintenance::expire_outcomes(metadata.clone()));
     workers.start(MetadataMaintenance::fold_usage(metadata.clone()));
+    workers.start(UsageHistory {
+        metadata: metadata.clone(),
+        first_region: cluster.first_region.clone(),
+    });
     workers.start(MetadataMaintenance::index_placements(metadata.clone()));
     workers.start(MetadataMaintenance::review_fallbacks(metadata.clone()));
     workers.start(HistoryCuts::new(metadata.clone()));

@@ -23,7 +23,7 @@ OUTPUT = ROOT / "target/screenshots"
 FOR_README = {"degraded-topology-light": "console-topology"}
 DESKTOP = {"width": 1280, "height": 900}
 LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "narrow": ("light", {"width": 390, "height": 800})}
-PAGES = {name: {} for name in ["overview", "buckets", "shares", "storage", "topology", "replication", "links", "work",
+PAGES = {name: {} for name in ["overview", "buckets", "shares", "usage", "storage", "topology", "replication", "links", "work",
                               "access", "explain"]}
 
 

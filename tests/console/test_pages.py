@@ -263,8 +263,8 @@ def test_the_space_page_names_each_kind_and_its_command(store, tab, bucket):
     store.s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     tab.open("overview")
     tab.page.get_by_role("link", name="Where the space is").click()
-    expect(tab.region("Kinds of data")).to_contain_text(re.compile("Objects.*aws s3 rm.*Old versions.*Garbage"))
-    expect(tab.main.get_by_role("row").filter(has_text="orphans")).to_contain_text(re.compile(r"not counted\s*Data that.*reconcile"))
+    expect(tab.region("Where the space is")).to_contain_text(re.compile("Objects.*aws s3 rm.*Garbage"))
+    expect(tab.main.get_by_role("row").filter(has_text="orphans")).to_contain_text(re.compile("Data that.*reconcile.*not counted"))
 
 
 def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_tab, bucket):
@@ -273,7 +273,7 @@ def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_t
     tab.page.on("request", lambda request: addresses.append(request.url))
     tab.sign_in()
     for page in ["overview", "buckets", "browse", "settings", "history", "diff", "shares", "topology", "replication", "work",
-                 "space", "links", "storage", "access", "explain"]:
+                 "usage", "links", "storage", "access", "explain"]:
         tab.open(page, bucket=bucket)
         assert tab.page.evaluate("document.documentElement.scrollWidth") <= 360, page
         assert tab.main.locator("h1").count() == 1, page

@@ -18,6 +18,7 @@ pub mod runner;
 mod snapshots;
 #[cfg(test)]
 mod testing;
+mod usage;
 pub mod worker;
 
 pub use cleanup::change_log::{CHANGE_LOG_BOUNDS, LogTrimmer};
@@ -50,4 +51,5 @@ pub use runner::lease::{LeaseTiming, Leases};
 pub use runner::status::StatusHandle;
 pub use runner::{Orders, WorkerState, WorkerStatus, Workers};
 pub use snapshots::{HistoryCuts, HistoryJobs};
+pub use usage::UsageHistory;
 pub use worker::{Progress, ProgressCounts, WorkError, Worker};

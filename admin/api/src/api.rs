@@ -55,6 +55,7 @@ topics![
     status,
     storage::topology,
     status::traffic,
+    usage,
     maintenance::verification,
     webhooks,
     webhooks::dead_letters,

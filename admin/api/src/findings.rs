@@ -52,6 +52,7 @@ pub enum Code {
     NodeSlow,
     SpaceLow,
     InodesLow,
+    QuotaLow,
     WritesUnavailable,
     PolicyUnwritable,
     ObjectsUnreadable,

@@ -21,6 +21,7 @@ pub mod snapshots;
 pub mod status;
 pub mod storage;
 pub mod units;
+pub mod usage;
 pub mod webhooks;
 
 /// The service that admin requests are signed for.

@@ -38,6 +38,8 @@ pub enum StoreCommand {
     Status(crate::status::StatusArgs),
     /// Show where the space is: each kind of data, with the command that frees it.
     Space(crate::storage::space::SpaceArgs),
+    /// Show who stores and requests how much, who is busy now, and which folders are cold.
+    Usage(crate::usage::UsageArgs),
     /// Exit 0 if the server is ready. From another machine you need a key to see why it is not.
     Ready(ReadyArgs),
     /// Check a running store for damage, and queue bad fragments for repair.
@@ -182,6 +184,7 @@ impl StoreCommand {
             Self::Export => admin()?.export().await,
             Self::Status(args) => admin()?.status(&args, connection).await,
             Self::Space(args) => admin()?.space(&args).await,
+            Self::Usage(args) => args.run(connection).await,
             Self::Ready(args) => ready(connection, &args).await,
             Self::Verify(args) => admin()?.verify(&args).await,
         }

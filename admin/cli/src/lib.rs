@@ -21,6 +21,7 @@ mod status;
 mod storage;
 pub mod text;
 mod trace;
+mod usage;
 mod webhook;
 
 use std::io::{ErrorKind, Read, Write};

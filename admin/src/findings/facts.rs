@@ -27,6 +27,7 @@ use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
 use holdfast_metadata::recovery::row_journal::RegionJournal;
 use holdfast_metadata::regions::Lags;
 use holdfast_metadata::repair::OldCopies;
+use holdfast_metadata::usage::QuotaLevel;
 use holdfast_metadata::{DatabaseProbe, Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
@@ -152,6 +153,8 @@ pub(crate) struct Background {
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
+    /// The fullest first.
+    pub(crate) quotas: Vec<QuotaLevel>,
     pub(crate) access_policies: PolicyFacts,
     /// The findings that `holdfast server` produced at startup.
     pub(crate) startup_findings: Vec<holdfast_admin_api::findings::Finding>,
@@ -177,6 +180,7 @@ pub struct Sources {
     pub(super) history: HistorySource,
     pub(super) access_policies: PolicySource,
     pub(super) links: Sampled<LinkFacts>,
+    pub(super) quotas: Sampled<Vec<QuotaLevel>>,
     pub(super) passed_denies: Sampled<BypassedDenies>,
     pub(super) old_copies: Sampled<HashMap<DriveId, OldCopies>>,
 }
@@ -195,6 +199,7 @@ impl Sources {
             history: HistorySource::default(),
             access_policies: PolicySource::default(),
             links: Sampled::default(),
+            quotas: Sampled::default(),
             passed_denies: Sampled::default(),
             old_copies: Sampled::default(),
         }

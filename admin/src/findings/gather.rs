@@ -16,6 +16,9 @@ use crate::settings::master_keys::secrets;
 use crate::state::Admin;
 use crate::status::sampled::QUERY_TIMEOUT;
 
+/// Bounds the metric series, because users create buckets.
+const MAX_QUOTA_LEVELS: usize = 1000;
+
 impl Admin {
     /// Returns the drives of all regions, as this process sees them.
     pub(crate) fn drives_of_all_regions(&self) -> Vec<Drive> {
@@ -81,6 +84,8 @@ impl Admin {
         let metadata = self.metadata.clone();
         let old_copies = async move { metadata.old_copies().await };
         let old_copies = sources.old_copies.get(QUERY_TIMEOUT, old_copies);
+        let metadata = self.metadata.clone();
+        let quotas = async move { metadata.quota_levels(MAX_QUOTA_LEVELS).await };
         let (
             availability,
             access_policies,
@@ -90,6 +95,7 @@ impl Admin {
             history,
             links,
             old_copies,
+            quotas,
         ) = tokio::join!(
             self.availability(),
             access_policies,
@@ -98,7 +104,8 @@ impl Admin {
             self.lags(),
             history,
             links,
-            old_copies
+            old_copies,
+            sources.quotas.get(QUERY_TIMEOUT, quotas)
         );
         let (risk, marks) = (self.risk.borrow().clone(), self.marks.as_ref());
         let drives = self.drives.drives();
@@ -119,6 +126,7 @@ impl Admin {
             startup_findings: sources.startup_findings.lock().clone(),
             history,
             links,
+            quotas,
             passed_denies,
             old_copies,
             secret_warnings,

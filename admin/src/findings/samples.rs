@@ -23,6 +23,7 @@ impl Admin {
             ("history", sources.history.histories.age()),
             ("links", sources.links.age()),
             ("old_copies", sources.old_copies.age()),
+            ("quotas", sources.quotas.age()),
             ("replication_backlog", self.metrics.lag.age()),
             ("secrets", sources.secret_warnings.age()),
             ("snapshot_copies", sources.history.copies.age()),

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::Route;
 use holdfast_gateway::audit::Trail;
-use holdfast_identity::{Conditions, Identity, Lookup, builtin, covers, evaluate_identity};
+use holdfast_identity::{Conditions, Identity, Lookup, arn, builtin, covers, evaluate_identity};
 use holdfast_net::server::UnknownClient;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::http::error::AdminError;
@@ -65,13 +66,22 @@ pub(crate) fn authorize(route: &Route, request: &VerifiedRequest) -> Result<(), 
     authorize_caller(route, caller)
 }
 
-/// Returns the actions of all routes that `identity` may call from `origin`.
+/// What the console offers to a user. The server decides again for each request.
+#[derive(Debug, Serialize)]
+pub struct AllowedActions {
+    /// The actions of the routes that the user may call.
+    admin_actions: Vec<&'static str>,
+    /// Whether the user may read the usage of their own account through S3.
+    may_read_usage: bool,
+}
+
+/// Returns what `identity` may do from `origin`.
 pub fn allowed_actions(
     identity: &Arc<Identity>,
     origin: Origin,
     now_ms: u64,
     region: &str,
-) -> Vec<&'static str> {
+) -> AllowedActions {
     let caller = Caller {
         identity: Arc::clone(identity),
         origin: Some(origin),
@@ -81,7 +91,12 @@ pub fn allowed_actions(
     };
     let allowed = api::routes()
         .filter(|route| !is_for_s3_only(identity) && authorize_caller(route, &caller).is_ok());
-    allowed.map(|route| route.action).collect()
+    let all_buckets = arn::bucket("*");
+    let usage = evaluate_identity(identity, "holdfast:ReadUsage", &all_buckets, &caller);
+    AllowedActions {
+        admin_actions: allowed.map(|route| route.action).collect(),
+        may_read_usage: usage.is_allowed(),
+    }
 }
 
 /// Returns whether `identity` is a root key that was restricted by a policy of its own (a *limit*).

@@ -50,6 +50,7 @@ const ON_CATALOG: &[&[Binding<Catalog>]] = &[
     crate::snapshots::named::HANDLERS,
     crate::snapshots::restores::HANDLERS,
     crate::status::traffic::routes::HANDLERS,
+    crate::usage::HANDLERS,
 ];
 
 const ON_ADMIN: &[&[Binding<Admin>]] = &[

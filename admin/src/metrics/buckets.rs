@@ -1,6 +1,7 @@
-//! Metrics on the objects and bytes in each bucket.
+//! Metrics on the objects and bytes in each bucket, and on quotas.
 
 use holdfast_metadata::model::Usage;
+use holdfast_metadata::usage::QuotaLevel;
 
 use super::page::{Page, Row, gauge, label};
 use crate::state::Admin;
@@ -35,4 +36,24 @@ pub(super) async fn export(admin: &Admin, page: &mut Page) {
         &BUCKETS,
         used.map(|(bucket, usage)| (label("bucket", bucket), usage)),
     );
+}
+
+pub(super) fn export_quotas(levels: &[QuotaLevel], page: &mut Page) {
+    let rows: [Row<&QuotaLevel>; 2] = [
+        gauge(
+            "holdfast_quota_limit",
+            "A limit of a quota, by `of` (`account`, `bucket`), `name` and `unit` (`bytes`, `objects`); the 1,000 fullest above 0.",
+            |level| level.limit,
+        ),
+        gauge(
+            "holdfast_quota_used",
+            "What counts against that limit.",
+            |level| level.used,
+        ),
+    ];
+    let labels = |it: &QuotaLevel| {
+        let labels = [("of", &*it.of), ("name", &*it.name), ("unit", it.unit)];
+        labels.map(|(name, value)| label(name, value)).join(",")
+    };
+    page.export_each(&rows, levels.iter().map(|it| (labels(it), it)));
 }

@@ -7,9 +7,10 @@ const [WIDTH, HEIGHT] = [600, 120];
 
 /**
  * `series` are `{ label, tone, points }`, and points are `[milliseconds, value or null]`. A line is interrupted where points are
- * more than `stepMs` apart. `least` is the smallest top of the scale, and `missing` the legend of a `null`.
+ * more than `stepMs` apart. `least` is the smallest top of the scale, and `missing` the legend of a `null`. `axis`
+ * formats a time.
  */
-export function chart({ title, series, from, to, stepMs, format, least = 1, missing = "unknown" }) {
+export function chart({ title, series, from, to, stepMs, format, least = 1, missing = "unknown", axis = clock }) {
   const top = Math.max(least, ...series.flatMap((it) => it.points.map(([, value]) => value)));
   const place = ([at, value]) =>
     `${(WIDTH * (at - from) / (to - from)).toFixed(1)} ${(HEIGHT * (1 - value / top)).toFixed(1)}`;
@@ -43,6 +44,6 @@ export function chart({ title, series, from, to, stepMs, format, least = 1, miss
       grid,
       series.map(line),
     ),
-    h("div.axis", h("small.muted", clock(from)), h("small.muted", clock(to))),
+    h("div.axis", h("small.muted", axis(from)), h("small.muted", axis(to))),
   );
 }

@@ -65,6 +65,7 @@ export function name(text) {
 
 const ICONS = {
   overview: "M3 12h4l3-8 4 16 3-8h4",
+  chart: "M4 20h16M7 16v-5M12 16V5M17 16V9",
   bucket: "M4 7c0-1.7 3.6-3 8-3s8 1.3 8 3-3.6 3-8 3-8-1.3-8-3zm0 0 2 11c.2 1.3 3 2 6 2s5.8-.7 6-2l2-11",
   link: "M10 14a4 4 0 0 0 5.7 0l3.5-3.5a4 4 0 0 0-5.7-5.7l-1 1M14 10a4 4 0 0 0-5.7 0l-3.5 3.5a4 4 0 0 0 5.7 5.7l1-1",
   topology: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01",

@@ -61,6 +61,11 @@ export function exactDate(when) {
   return EXACT_DATE.format(new Date(when));
 }
 
+/** The day in UTC, as `2027-01-31`. */
+export function day(when) {
+  return new Date(when).toISOString().slice(0, 10);
+}
+
 export function clock(when) {
   return CLOCK.format(new Date(when));
 }

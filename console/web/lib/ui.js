@@ -28,6 +28,10 @@ export function card(title, actions, ...content) {
   );
 }
 
+export function tile(title, value, ...details) {
+  return h("section.card.tile", { "aria-label": title }, h("h2.muted", title), h("p.figure", value), details);
+}
+
 /** `tone` is `good`, `info`, `warning`, `critical` or `neutral`. */
 export function badge(text, tone = "neutral") {
   return h(`span.badge.${tone}`, text);

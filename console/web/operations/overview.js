@@ -6,7 +6,7 @@ import { holdfast } from "../lib/commands.js";
 import { h, icon } from "../lib/dom.js";
 import { bytes, count, date, duration, number, promiseText } from "../lib/format.js";
 import { href } from "../lib/router.js";
-import { badge, bar, card, commands, facts, header, live, notice, prose, table } from "../lib/ui.js";
+import { badge, bar, card, commands, facts, header, live, notice, prose, table, tile } from "../lib/ui.js";
 import { lagChart } from "./replication.js";
 
 const VERDICTS = {
@@ -21,7 +21,7 @@ export function overviewPage({ minutes = "15" }) {
     h("a", { href: href("overview", { minutes: value }), "aria-current": value === minutes && "true" }, text)
   );
   return [
-    header("Overview", null, may("GetSpace") && h("a.button", { href: href("space") }, "Where the space is")),
+    header("Overview", null, may("GetSpace") && h("a.button", { href: href("usage") }, "Where the space is")),
     live(5, briefStatus, (status) => [health(status), findings(status.findings), figures(status)]),
     may("GetTraffic") &&
     card(
@@ -89,10 +89,6 @@ function findings(list) {
     h("a", { href: href("topology") }, "Show in the topology");
   const notices = groups(list).map((it) => groupNotice(it, link(it[0].subject)));
   return h("section.stack", { "aria-label": "Findings", hidden: !list.length }, notices);
-}
-
-function tile(title, value, ...details) {
-  return h("section.card.tile", { "aria-label": title }, h("h2.muted", title), h("p.figure", value), details);
 }
 
 function figures(status) {

@@ -40,7 +40,7 @@ function plot({ minutes, readings, as_of_ms: to }) {
 let regionNames;
 
 /** `null` if the user may not list them. */
-function regions() {
+export function regions() {
   if (!may("ListRegions")) return null;
   return regionNames ??= admin("GET", "regions").then(
     (view) => view.regions.map((it) => it.name),

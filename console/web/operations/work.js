@@ -7,15 +7,17 @@ import { h, name } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { badge, button, card, commands, empty, header, live, progress, prose, table } from "../lib/ui.js";
+import { regions } from "./replication.js";
 
 const PAGE = 100;
 const TONES = { failing: "critical", paused: "warning", busy: "info" };
 const RANKS = ["failing", "paused", "busy"];
+const ONLY_FOR_REGIONS = ["safe-points", "fallbacks"];
 
 export function workPage({ all }) {
   const tab = (text, own) => h("a", { href: href("work", { all: own }), "aria-current": own === all && "true" }, text);
-  const load = () => Promise.all([admin("GET", "workers"), may("ListReencodes") && admin("GET", "reencodes")]);
-  const box = live(3, load, ([{ workers }, { reencodes = [] }]) => [
+  const load = () => Promise.all([loadWorkers(), may("ListReencodes") && admin("GET", "reencodes")]);
+  const box = live(3, load, ([workers, { reencodes = [] }]) => [
     reencodeCard(reencodes.filter((it) => ["running", "paused"].includes(it.state)), box.refresh),
     all ? workerTable(workers, box.refresh) : activeWorkers(workers, box.refresh),
   ]);
@@ -28,6 +30,12 @@ export function workPage({ all }) {
     box,
     commands({ "Workers": holdfast("worker", "list") }),
   ];
+}
+
+async function loadWorkers() {
+  const [{ workers }, names] = await Promise.all([admin("GET", "workers"), regions()]);
+  const isUnused = (it) => names?.length === 1 && ONLY_FOR_REGIONS.includes(it.name);
+  return workers.filter((it) => !isUnused(it) || ["failing", "paused"].includes(it.state));
 }
 
 function activeWorkers(workers, then) {

@@ -260,6 +260,11 @@ groups:
         for: 5m
         labels: {severity: look}
         annotations: {summary: "The history of bucket {{ $labels.bucket }} is at {{ humanizePercentage $value }} of its size limit"}
+      - alert: QuotaNearlyFull
+        expr: max by (of, name, unit) (holdfast_quota_used / holdfast_quota_limit) >= 0.9
+        for: 5m
+        labels: {severity: look}
+        annotations: {summary: "The {{ $labels.of }} {{ $labels.name }} uses {{ humanizePercentage $value }} of its quota of {{ $labels.unit }}"}
       - alert: ReencodeFailures
         expr: sum(increase(holdfast_reencode_failures_total[1h])) > 0
         labels: {severity: look}
@@ -300,7 +305,7 @@ groups:
       - alert: WarningFinding
         expr: >-
           max by (code, region, zone, node, folder, process, server, worker) (holdfast_finding{level="warning",
-          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|safe-point-behind|certificate-expiring|https-certificate-expiring|clock-untrusted|journal-degraded|no-recovery-point|recovery-point-old|redundancy-reduced|redundancy-unknown|audit-log-failing|key-service-failing"})
+          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|safe-point-behind|certificate-expiring|https-certificate-expiring|clock-untrusted|journal-degraded|no-recovery-point|recovery-point-old|redundancy-reduced|redundancy-unknown|audit-log-failing|key-service-failing|quota-low"})
         for: 15m
         labels: {severity: look}
         annotations: {summary: "Finding {{ $labels.code }}{{ with or $labels.server $labels.process $labels.worker $labels.node $labels.region }} ({{ . }}){{ end }}. Run holdfast admin status"}

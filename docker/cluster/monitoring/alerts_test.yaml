@@ -262,3 +262,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: look, table: versions}
             exp_annotations: {summary: "PostgreSQL's vacuum does not keep up with the table versions"}
+  # One quota is nearly full, as two workers report, and one is not.
+  - interval: 1m
+    input_series:
+      - {series: 'holdfast_quota_limit{of="account", name="ml", unit="bytes", instance="m1:9001"}', values: 100+0x20}
+      - {series: 'holdfast_quota_used{of="account", name="ml", unit="bytes", instance="m1:9001"}', values: 90+0x20}
+      - {series: 'holdfast_quota_limit{of="account", name="ml", unit="bytes", instance="m2:9001"}', values: 100+0x20}
+      - {series: 'holdfast_quota_used{of="account", name="ml", unit="bytes", instance="m2:9001"}', values: 90+0x20}
+      - {series: 'holdfast_quota_limit{of="bucket", name="films", unit="objects", instance="m1:9001"}', values: 100+0x20}
+      - {series: 'holdfast_quota_used{of="bucket", name="films", unit="objects", instance="m1:9001"}', values: 89+0x20}
+      - {series: 'holdfast_finding{code="quota-low", level="warning"}', values: 1+0x20}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: WarningFinding}
+      - eval_time: 10m
+        alertname: QuotaNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: look, of: account, name: ml, unit: bytes}
+            exp_annotations: {summary: "The account ml uses 90% of its quota of bytes"}

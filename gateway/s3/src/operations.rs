@@ -385,6 +385,18 @@ macro_rules! operations {
                 answer: no_content,
             }
 
+            /// Reports the usage of the caller's account.
+            read GetUsage(UsageParameters) -> UsageReport {
+                method: get_usage,
+                answer: |_, report| json(&report),
+            }
+
+            /// Lists a bucket's top-level folders, with their last reads.
+            read GetFolderUsage(FolderUsageInput) -> FolderPage {
+                method: get_folder_usage,
+                answer: |_, page| json(&page),
+            }
+
             /// Replaces a bucket's policy.
             write PutBucketPolicy(PutBucketPolicyInput) -> PolicyWarnings {
                 method: put_bucket_policy,

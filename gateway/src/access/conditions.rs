@@ -125,6 +125,7 @@ impl Check<'_> {
             // A change feed contains all keys. An unknown value means that a permission which is
             // limited to some prefixes does not suffice.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
+            "s3:prefix" | "s3:delimiter" if operation == Op::GetFolderUsage => Lookup::Unknown,
             "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),
             "s3:versionid" => text_value(self.version_id),
             // For a write, `If-Match: *` and `If-None-Match: "x"` don't prevent a blind overwrite.

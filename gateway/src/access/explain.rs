@@ -305,7 +305,8 @@ fn step(check: &Check<'_>, need: Need) -> AuditDecision {
             false => (it.outcome, it.explanation()),
         }
     });
-    let (allowed, reason) = if need.scope == Scope::Account && check.request.is_legacy_limited_key()
+    let (allowed, reason) = if need == needs::main(OperationKind::ListBuckets, None)
+        && check.request.is_legacy_limited_key()
     {
         (
             true,

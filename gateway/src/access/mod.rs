@@ -108,7 +108,7 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
     );
     let check = match (scope, target.bucket(), request.bucket.as_deref()) {
         // A limited key from `holdfast admin key create` may list the buckets within its limit.
-        (Scope::Account, ..) if request.is_legacy_limited_key() => {
+        _ if kind == OperationKind::ListBuckets && request.is_legacy_limited_key() => {
             return Ok(Authorized::default());
         }
         (Scope::Account | Scope::NewBucket, ..) | (_, None, _) => check,
@@ -254,6 +254,7 @@ pub(crate) fn authorize_version(
     let check = Check::of(request, object).on(VersionLookup::Version(version));
     check.operation(needs::lookup_of(request.facts.operation()))?;
     request.charge();
+    crate::usage::record_read(request, object);
     Ok(())
 }
 

@@ -97,6 +97,8 @@ const fn rule(kind: OperationKind) -> Rule {
         Op::DeleteSnapshot => on(Bucket, "holdfast:DeleteSnapshot"),
         Op::ListChanges => on(Bucket, "holdfast:ReadChanges"),
         Op::CreatePin | Op::ListPins | Op::DeletePin => on(Bucket, "holdfast:PinObjects"),
+        Op::GetUsage => on(Account, "holdfast:ReadUsage"),
+        Op::GetFolderUsage => on(Bucket, "holdfast:ReadUsage"),
 
         Op::GetBucketLocation => on(Bucket, "s3:GetBucketLocation"),
         Op::GetBucketVersioning => on(Bucket, "s3:GetBucketVersioning"),
@@ -201,6 +203,7 @@ pub(super) fn all(
         Op::ListChanges | Op::CreatePin | Op::ListPins | Op::DeletePin => {
             added[0] = Some(LIST_BUCKET)
         }
+        Op::GetFolderUsage => added[0] = Some(LIST_BUCKET),
         Op::GetObjectAttributes => added[0] = Some(self::main(Op::GetObject, version_id).action),
         Op::DeleteObject | Op::PutObjectRetention => {
             added[0] = is_true(header::BYPASS_GOVERNANCE).then_some(BYPASS);

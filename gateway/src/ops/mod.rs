@@ -30,6 +30,7 @@ mod put;
 mod service;
 mod tags;
 pub mod transfer;
+mod usage;
 mod write;
 
 use std::fmt;

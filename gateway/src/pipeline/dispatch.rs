@@ -15,7 +15,9 @@ use holdfast_s3::operations;
 use holdfast_s3::post;
 use holdfast_s3::response::{self, ResponseBody, document};
 use holdfast_s3::xml;
-use http::{Response, StatusCode};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response, StatusCode};
+use serde::Serialize;
 
 use crate::pipeline::service::{RequestContext, S3Service};
 
@@ -119,6 +121,14 @@ fn no_content<O>(_: &O) -> Response<ResponseBody> {
     response::bare(StatusCode::NO_CONTENT)
 }
 
+fn json(report: &impl Serialize) -> Response<ResponseBody> {
+    let text = serde_json::to_string(report).expect("reports have only text keys");
+    let mut response = document(text);
+    let content_type = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}
+
 async fn post_object(mut invocation: Invocation<'_>, input: PostObjectInput) -> OperationResult {
     let body = invocation.body()?;
     let put = invocation
@@ -145,7 +155,7 @@ async fn head_bucket(invocation: Invocation<'_>, input: HeadBucketInput) -> Oper
         };
         response
             .headers_mut()
-            .insert(REPLICA, http::HeaderValue::from_static(state));
+            .insert(REPLICA, HeaderValue::from_static(state));
     }
     Ok(response)
 }

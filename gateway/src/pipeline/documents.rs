@@ -141,6 +141,7 @@ pub(super) fn page_entries(route: &Route) -> usize {
         | OperationKind::ListObjectsV2
         | OperationKind::ListObjectVersions => "max-keys",
         OperationKind::ListMultipartUploads => "max-uploads",
+        OperationKind::GetUsage | OperationKind::GetFolderUsage => return MAX_KEYS as usize,
         _ => return 0,
     };
     let requested = route.query.get(parameter).ok().flatten();

@@ -50,6 +50,7 @@ use crate::pipeline::dispatch::{Invocation, dispatch};
 use crate::pipeline::service::RequestContext;
 use crate::rate::{Metered, Meters};
 use crate::request::Request;
+use crate::usage::RequestUsage;
 
 /// The region for which a client signs GetBucketLocation when it does not know the bucket's region.
 const GLOBAL_REGION: &str = "us-east-1";
@@ -96,10 +97,10 @@ impl Pipeline {
             let posted = self.post(head, &route.target, body, id, plan);
             return Box::pin(posted).await;
         }
-        let (sender, body) = match self.sender(head, addressing, route.as_ref().ok()).await {
+        let (routed, usage) = (route.as_ref().ok(), &mut plan.usage);
+        let (sender, body) = match self.sender(head, addressing, routed, usage).await {
             Err(error) if minio::may_have_signed_body(head, &body, &error) => {
-                let route = route.as_ref().ok();
-                Box::pin(self.sender_of_body(head, addressing, route, body)).await?
+                Box::pin(self.sender_of_body(head, addressing, routed, body, usage)).await?
             }
             sender => (sender?, body),
         };
@@ -170,12 +171,17 @@ impl Pipeline {
         let invocation = Invocation {
             service: self.service.as_ref(),
             context: &Arc::new(request),
-            body: bytes,
+            body: bytes.map(|body| plan.usage.count_upload(body)),
             location: &location,
         };
         let response = permit.run(pin!(dispatch(invocation, operation))).await?;
         let response = memory.keep_for(response, route.kind, head.method.is_safe());
-        Ok(metered(response.await?, meters))
+        let is_download = matches!(
+            route.kind,
+            OperationKind::GetObject | OperationKind::GetObjects
+        );
+        let download = is_download.then(|| plan.usage.counters()).flatten();
+        Ok(metered(response.await?, meters, download))
     }
 
     /// Whether the request is an unsigned GET or HEAD of an object. Excludes `NAME.localhost`
@@ -196,21 +202,26 @@ impl Pipeline {
         self.service.context(access_key, bucket).await
     }
 
-    /// Loads the context and checks the signature, if there is one.
+    /// Loads the context and checks the signature, if there is one. For `usage`, a request with a
+    /// wrong signature is anonymous.
     async fn sender(
         &self,
         head: &Parts,
         addressing: &Addressing,
         route: Option<&Route>,
+        usage: &mut RequestUsage,
     ) -> Result<Sender, S3Error> {
         let bucket = route.and_then(|route| route.target.bucket());
         if !is_signed(head) {
             // Only a bucket's policy or ACLs can admit an anonymous client.
             let bucket = bucket.ok_or(AuthError::Anonymous)?;
+            let payload = Payload::unsigned(&head.headers)?;
+            let context = self.load(None, Some(bucket)).await?;
+            usage.assign(&self.usage, None, &context);
             return Ok(Sender {
                 principal: Principal::Anonymous,
-                payload: Payload::unsigned(&head.headers)?,
-                context: self.load(None, Some(bucket)).await?,
+                payload,
+                context,
             });
         }
         let access_key = claimed_access_key(head);
@@ -235,7 +246,10 @@ impl Pipeline {
         }
         let authenticated = self
             .verifier
-            .verify(head, regions, addressing, credential.as_ref())?;
+            .verify(head, regions, addressing, credential.as_ref());
+        let caller = authenticated.as_ref().ok().map(|it| &*it.identity);
+        usage.assign(&self.usage, caller, &context);
+        let authenticated = authenticated?;
         if let Some(id) = share {
             Trail::of(head).share(id, &authenticated.identity);
             Box::pin(self.require_share(id)).await?;
@@ -254,9 +268,10 @@ impl Pipeline {
         addressing: &Addressing,
         route: Option<&Route>,
         body: InternalBody,
+        usage: &mut RequestUsage,
     ) -> Result<(Sender, InternalBody), S3Error> {
         let (head, body) = self.buffer_body(head, body).await?;
-        Ok((self.sender(&head, addressing, route).await?, body))
+        Ok((self.sender(&head, addressing, route, usage).await?, body))
     }
 
     fn request(
@@ -286,6 +301,7 @@ impl Pipeline {
             group: None,
             facts,
             meters: Meters::default(),
+            usage: Some(self.usage.clone()),
             is_internal: false,
             arrival: arrival_of(head, kind).cloned(),
             other_write: self.other_write(head),
@@ -344,7 +360,7 @@ impl Pipeline {
         let invocation = Invocation {
             service: self.service.as_ref(),
             context: &Arc::new(request),
-            body: Some(body),
+            body: Some(plan.usage.count_upload(body)),
             location: &location,
         };
         dispatch(invocation, Operation::PostObject(input)).await
@@ -369,10 +385,14 @@ impl Pipeline {
         plan.bucket.clone_from(&context.bucket);
         let principal = if claim.is_signed() {
             let credential = usable(&context, claim.session_token, self.clock.now_ms());
-            Principal::Signed(self.verifier.verify_form(claim, credential.as_ref())?)
+            let verified = self.verifier.verify_form(claim, credential.as_ref());
+            verified.map(Principal::Signed)
         } else {
-            Principal::Anonymous
+            Ok(Principal::Anonymous)
         };
+        let caller = principal.as_ref().ok().and_then(Principal::identity);
+        plan.usage.assign(&self.usage, caller, &context);
+        let principal = principal?;
         let facts = Facts::of_form(head, form)?;
         let mut request = self.request(head, id, principal, &context, facts);
         let key = form.key()?;

@@ -34,6 +34,7 @@ use crate::audit::Trail;
 use crate::outcomes::Provoked;
 use crate::pipeline::service::S3Service;
 use crate::rate::Meters;
+use crate::usage::RequestUsage;
 
 /// A store that can also be read through another metadata handle.
 pub trait LocalStore: Send + Sync + 'static {
@@ -61,6 +62,7 @@ pub(super) struct ReadPlan {
     pub(super) bucket: Option<Arc<BucketContext>>,
     /// Set once the rate limits have admitted the request, so that a second attempt is not counted again.
     pub(super) admitted: Option<Meters>,
+    pub(super) usage: RequestUsage,
 }
 
 impl Pipeline {
@@ -125,6 +127,7 @@ impl Pipeline {
             is_authorized: false,
             bucket: None,
             admitted: None,
+            usage: RequestUsage::default(),
         }
     }
 }

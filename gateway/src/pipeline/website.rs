@@ -29,6 +29,7 @@ use super::{Pipeline, log, metered};
 use crate::audit::{AuditService, Trail};
 use crate::ops::{stored_cors_rules, stored_website};
 use crate::pipeline::dispatch::{Invocation, dispatch};
+use crate::usage::RequestUsage;
 
 /// The operation name of website requests in the log and the metrics.
 const OPERATION: &str = "Website";
@@ -84,12 +85,15 @@ impl Pipeline {
         let bucket = BucketName::parse(bucket)?;
         Span::current().record("bucket", bucket.as_str());
         let context = self.load(None, Some(&bucket)).await?;
+        let mut usage = RequestUsage::default();
+        usage.assign(&self.usage, None, &context);
         Ok(Site {
             pipeline: self,
             head,
             id,
             bucket,
             context,
+            usage,
         })
     }
 
@@ -122,11 +126,13 @@ struct Site<'r> {
     id: &'r str,
     bucket: BucketName,
     context: Context,
+    usage: RequestUsage,
 }
 
 impl Site<'_> {
     async fn respond(&self) -> Response<ResponseBody> {
         let outcome = self.serve().await;
+        self.usage.count_result(&outcome);
         let mut response =
             outcome.unwrap_or_else(|error| self.pipeline.website_error(&error, self.head, self.id));
         if self.head.method != Method::OPTIONS {
@@ -155,7 +161,7 @@ impl Site<'_> {
         if status != http::StatusCode::FORBIDDEN {
             meters.confirm(tokio::time::Instant::now());
         }
-        Ok(metered(served?, meters))
+        Ok(metered(served?, meters, self.usage.counters()))
     }
 
     fn add_cors_headers(&self, response: &mut Response<ResponseBody>) {

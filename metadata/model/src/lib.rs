@@ -22,4 +22,5 @@ pub mod session;
 pub mod status;
 pub mod storage_class;
 pub mod timestamp;
+pub mod usage;
 pub mod verification;

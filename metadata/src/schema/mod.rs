@@ -174,17 +174,26 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0022_upgrade.sql"),
     },
+    Step {
+        version: 23,
+        oldest_binary: "0.23.0",
+        only_adds: true,
+        sql: concat!(
+            include_str!("0023_authors.sql"),
+            include_str!("0023_usage.sql")
+        ),
+    },
     // Examples of future steps, to test restoring backups and journals from an older schema.
     #[cfg(test)]
     Step {
-        version: 23,
+        version: 24,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 24,
+        version: 25,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",

@@ -95,5 +95,6 @@ mod together;
 mod transfer;
 mod transitions;
 mod upgrade;
+mod usage;
 mod versions;
 mod write_order;

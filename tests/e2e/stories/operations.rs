@@ -10,10 +10,15 @@ use crate::support::client::Call;
 const STEPS: &str = include_str!("../../model/operations.txt");
 
 /// Implemented operations that the model does not send, each with the reason.
-const LEFT_OUT: &[(&str, &str)] = &[(
-    "RestoreObject",
-    "it changes nothing: see `tests/clients/test_storage_classes.py`",
-)];
+const LEFT_OUT: &[(&str, &str)] = &[
+    (
+        "RestoreObject",
+        "it changes nothing: see `tests/clients/test_storage_classes.py`",
+    ),
+    ("GetUsage", LAGS),
+    ("GetFolderUsage", LAGS),
+];
+const LAGS: &str = "it lags behind the requests: see `tests/operations/test_usage.py`";
 
 /// Returns the AWS name of a request's operation.
 pub(crate) fn name_of(call: &Call) -> &'static str {

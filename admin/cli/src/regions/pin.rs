@@ -182,7 +182,7 @@ impl Target {
     }
 }
 
-fn connect(endpoint: Option<String>) -> anyhow::Result<Client> {
+pub(crate) fn connect(endpoint: Option<String>) -> anyhow::Result<Client> {
     let variable = |names: &[&str]| {
         names
             .iter()

@@ -13,7 +13,7 @@ mod named;
 mod restore;
 mod schedule;
 pub(super) mod settings;
-pub(super) mod text;
+pub(crate) mod text;
 
 use std::time::{Duration, Instant};
 

@@ -7,6 +7,7 @@ use holdfast_metadata::cluster::{AuditFailure, ServiceReport, SlowDatabase};
 use holdfast_metadata::recovery::journal::{JournalState, JournalStatus, Position};
 use holdfast_metadata::repair::OldCopies;
 use holdfast_metadata::snapshots::History;
+use holdfast_metadata::usage::QuotaLevel;
 use holdfast_types::{Drive, DriveState};
 
 use super::{NOW_MS, check, cluster, leader, refused, region, serve, standby};
@@ -256,6 +257,11 @@ fn one_machine() {
         ("full history", |it| {
             it.work().history.histories = vec![History { bucket: "films".to_owned(), is_full: true, ..History::default() }].into();
         }, &["warning history-full"], &["history set films --max-size"]),
+        ("quotas", |it| {
+            let level = |of: &str, name: &str, unit, used| QuotaLevel { of: of.to_owned(), name: name.to_owned(), unit, used, limit: 100 };
+            it.work().quotas = vec![level("account", "ml", "objects", 100), level("bucket", "films", "bytes", 90), level("bucket", "notes", "bytes", 89)];
+        }, &["warning quota-low", "warning quota-low"],
+         &["iam account quota ml --objects", "films uses 90 % of its quota: 90 B of 100 B", "!notes"]),
         ("late cuts", |it| it.work().history.due_cuts = vec![("films".to_owned(), 120_000), ("notes".to_owned(), 900)],
          &["warning history-late"], &["2 min late for bucket films", "!notes"]),
         ("two crashes", |it| it.direct_reports = crashed(2), &[], &[]),

@@ -4,3 +4,4 @@ pub mod get_objects;
 pub mod group;
 pub mod pin;
 pub mod snapshot;
+pub mod usage;

@@ -41,6 +41,7 @@ pub use extensions::get_objects::*;
 pub use extensions::group::*;
 pub use extensions::pin::*;
 pub use extensions::snapshot::*;
+pub use extensions::usage::*;
 pub use kind::*;
 pub use list::*;
 pub use multipart::*;

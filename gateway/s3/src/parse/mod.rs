@@ -19,6 +19,7 @@ mod rename;
 mod restore;
 mod snapshot;
 mod tags;
+mod usage;
 
 use super::address::Target;
 use super::error::S3Error;

@@ -402,6 +402,8 @@ pub const OPERATIONS: &[Entry] = &[
     entry("CreatePin", Post, Bucket, &["x-holdfast-pin"]),
     entry("ListPins", Get, Bucket, &["x-holdfast-pin"]),
     entry("DeletePin", Post, Bucket, &["x-holdfast-pin-delete"]),
+    entry("GetUsage", Get, Service, &["x-holdfast-usage"]),
+    entry("GetFolderUsage", Get, Bucket, &["x-holdfast-usage"]),
 ];
 
 /// `annotationName` names one of an object's annotations.
@@ -473,4 +475,5 @@ pub const SUBRESOURCES: &[&str] = &[
     "x-holdfast-snapshot",
     "x-holdfast-snapshot-delete",
     "x-holdfast-snapshots",
+    "x-holdfast-usage",
 ];

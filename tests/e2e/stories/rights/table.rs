@@ -105,6 +105,8 @@ fn buckets() -> Vec<Row> {
     let (account, bucket, group) = (given(Precondition::Nothing), given(Precondition::Bucket), given(Precondition::Group));
     vec![
         account("ListBuckets", "GET", 200, "ListAllMyBuckets"),
+        account("GetUsage", "GET ?x-holdfast-usage", 200, "holdfast:ReadUsage"),
+        bucket("GetFolderUsage", "GET ?x-holdfast-usage", 200, "holdfast:ReadUsage ListBucket"),
         account("CreateBucket", "PUT", 200, "CreateBucket"),
         account("CreateBucket", "PUT", 200, "CreateBucket").header(ACL, "private"),
         account("CreateBucket", "PUT", 200, "CreateBucket PutBucketObjectLockConfiguration PutBucketVersioning")

@@ -65,7 +65,9 @@ impl<'a> Trial<'a> {
         };
         let need = |text: &str| match text.split_once('@') {
             Some((name, key)) => (action(name), format!("arn:aws:s3:::{bucket}/{key}")),
-            None if text == "ListAllMyBuckets" => (action(text), "*".to_owned()),
+            None if matches!(row.operation, "ListBuckets" | "GetUsage") => {
+                (action(text), "*".to_owned())
+            }
             None => (action(text), format!("arn:aws:s3:::{bucket}")),
         };
         let trial = Self {
@@ -247,7 +249,7 @@ impl<'a> Trial<'a> {
         let (method, target) = request.split_once(' ').unwrap_or((&request, ""));
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut call = match self.row.operation {
-            "ListBuckets" => Call::new(method, "/"),
+            "ListBuckets" | "GetUsage" => Call::new(method, "/"),
             _ => Call::new(method, &format!("/{}{path}", self.bucket)),
         };
         for parameter in query.split_terminator('&') {

@@ -1,0 +1,47 @@
+//! Findings about quotas that are full or nearly full.
+
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding};
+use holdfast_admin_api::units::bytes;
+use holdfast_metadata::usage::QuotaLevel;
+use holdfast_types::shell_word;
+
+use super::facts::Facts;
+
+/// The alert rule `QuotaNearlyFull` has the same threshold.
+const NEARLY_FULL_PERCENT: u128 = 90;
+/// Only the fullest limits get a finding.
+const MAX_FINDINGS: usize = 10;
+
+pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
+    let levels = facts.background.iter().flat_map(|it| &it.quotas);
+    let nearly_full = levels.filter(|it| it.percent() >= NEARLY_FULL_PERCENT);
+    nearly_full.take(MAX_FINDINGS).map(finding)
+}
+
+fn finding(level: &QuotaLevel) -> Finding {
+    let QuotaLevel { of, name, unit, .. } = level;
+    let amount = match *unit {
+        "bytes" => format!("{} of {}", bytes(level.used), bytes(level.limit)),
+        _ => format!("{} of {} objects", level.used, level.limit),
+    };
+    let risk = match level.used < level.limit {
+        true => "Uploads that don't fit are refused with QuotaExceeded.",
+        false => "Uploads are refused with QuotaExceeded.",
+    };
+    let (percent, word) = (level.percent(), shell_word(name));
+    let command = match of.as_str() {
+        "bucket" => format!("`holdfast admin bucket quota {word} --{unit} LIMIT`"),
+        _ => format!("`holdfast admin iam account quota {word} --{unit} LIMIT`"),
+    };
+    Finding::new(
+        Warning,
+        Code::QuotaLow,
+        format!("{of} {name} uses {percent} % of its quota: {amount}"),
+        risk,
+        format!(
+            "Have its users free space, or raise the quota: {command}. If the quota has a second limit, give that \
+             again too."
+        ),
+    )
+}
