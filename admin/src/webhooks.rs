@@ -1,4 +1,4 @@
-//! Handlers that create, show, test and delete webhooks. A webhook's token is stored but never
+//! Handlers that create, change, show, test and delete webhooks. A webhook's token is stored but never
 //! shown.
 //!
 //! A forbidden address is refused here if the URL has it literally. If a host name resolves to such
@@ -8,20 +8,22 @@ pub(crate) mod dead_letters;
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DeletedView;
+use holdfast_admin_api::links::registry::SecretComparisonView;
 use holdfast_admin_api::webhooks::{
-    CreateWebhook, WebhookStatusView, WebhookTestView, WebhookView, WebhooksView,
+    CreateWebhook, WebhookStatusView, WebhookTestView, WebhookView, WebhooksView, webhook_arn,
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::events::{Webhook, WebhookDetail};
 use holdfast_net::{Allowance, HttpUrl};
 use holdfast_workers::Notifier;
+use sha2::{Digest as _, Sha256};
 
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, deleted, handlers};
 use crate::maintenance::workers::lease_holder;
 use crate::state::Admin;
 
-handlers!(Admin: list, create, show, delete, test);
+handlers!(Admin: list, create, update, compare_token, show, delete, test);
 
 async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView> {
     let all = admin.metadata.webhooks().await?;
@@ -39,18 +41,7 @@ async fn create(admin: &Admin, call: &Call<api::CreateWebhook>) -> Reply<Webhook
     // The error for an unparsable body does not quote the body, which may hold the token.
     let request: CreateWebhook = call.body()?;
     check(&request)?;
-    let mut webhook = Webhook {
-        name: request.name,
-        number: 0,
-        detail: WebhookDetail {
-            url: request.url,
-            allow_private: request.allow_private,
-            allow_loopback: request.allow_loopback,
-            allow_link_local: request.allow_link_local,
-            created_ms: admin.clock.now_ms(),
-        },
-        token: request.token,
-    };
+    let mut webhook = webhook_of(request, 0, admin.clock.now_ms());
     if admin.metadata.webhooks().await?.len() >= MAX_WEBHOOKS {
         return Err(AdminError::conflict(format!(
             "the limit of {MAX_WEBHOOKS} webhooks is reached: remove one first"
@@ -67,6 +58,50 @@ async fn create(admin: &Admin, call: &Call<api::CreateWebhook>) -> Reply<Webhook
             webhook.name
         ))),
         Err(error) => Err(error.into()),
+    }
+}
+
+async fn update(admin: &Admin, call: &Call<api::UpdateWebhook>) -> Reply<WebhookView> {
+    let old = admin.webhook(&call.params.webhook).await?;
+    let request = CreateWebhook {
+        name: old.name,
+        ..call.body()?
+    };
+    check(&CreateWebhook {
+        token: request.token.clone().filter(|it| !it.is_empty()),
+        ..request.clone()
+    })?;
+    let new = webhook_of(request, old.number, old.detail.created_ms);
+    admin.metadata.update_webhook(new).await?;
+    tracing::info!(webhook = call.params.webhook, "changed a webhook");
+    Ok(admin.webhook_view(admin.webhook(&call.params.webhook).await?))
+}
+
+async fn compare_token(
+    admin: &Admin,
+    call: &Call<api::CompareWebhookToken>,
+) -> Reply<SecretComparisonView> {
+    let stored = admin.webhook(&call.params.webhook).await?.token;
+    // Compare hashes, so that the timing reveals nothing about the token.
+    let [stored, given] =
+        [stored, call.body()?.token].map(|it| Sha256::digest(it.unwrap_or_default()));
+    Ok(SecretComparisonView {
+        is_equal: stored == given,
+    })
+}
+
+fn webhook_of(request: CreateWebhook, number: u64, created_ms: u64) -> Webhook {
+    Webhook {
+        name: request.name,
+        number,
+        detail: WebhookDetail {
+            url: request.url,
+            allow_private: request.allow_private,
+            allow_loopback: request.allow_loopback,
+            allow_link_local: request.allow_link_local,
+            created_ms,
+        },
+        token: request.token,
     }
 }
 
@@ -117,7 +152,7 @@ impl Admin {
         let mut deliveries = self.webhooks.list().into_iter();
         let delivery = deliveries.find(|delivery| delivery.name == webhook.name);
         WebhookView {
-            arn: format!("arn:holdfast:sqs::{}:webhook", webhook.name),
+            arn: webhook_arn(&webhook.name),
             name: webhook.name,
             url: webhook.detail.url,
             has_token: webhook.token.is_some(),

@@ -89,6 +89,11 @@ impl Request {
         }
     }
 
+    /// Sets the connection that policy conditions see, for an internal request on behalf of a client.
+    pub fn set_connection(&mut self, client: IpAddr, is_secure: bool) {
+        (self.client, self.facts.is_secure) = (client, is_secure);
+    }
+
     /// Returns the caller's identity, or `None` for an anonymous request.
     pub fn identity(&self) -> Option<&Identity> {
         self.principal.identity()

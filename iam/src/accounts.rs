@@ -38,14 +38,22 @@ impl Session {
     }
 
     /// Creates an account and its first root key, which expires no later than the caller's key.
+    /// Without `id`, the account gets a random one.
     #[boxed]
-    pub async fn create_account(&self, name: &str) -> Result<(AccountRecord, AccessKey)> {
+    pub async fn create_account(
+        &self,
+        name: &str,
+        id: Option<&str>,
+    ) -> Result<(AccountRecord, AccessKey)> {
         const ACTION: &str = "admin:CreateAccount";
         self.authorize_administrator(ACTION)?;
         self.change(ACTION, name, || async {
             self.check_account_name(name, None).await?;
             let account = AccountRecord {
-                id: self.unused_account_id().await?,
+                id: match id {
+                    Some(id) => self.chosen_account_id(id).await?,
+                    None => self.unused_account_id().await?,
+                },
                 canonical_id: hex::encode(rand::random::<[u8; 32]>()),
                 name: name.to_owned(),
                 created_ms: self.now_ms(),
@@ -154,6 +162,16 @@ impl Session {
         match self.metadata().account_by_name(name).await? {
             Some(taken) if Some(taken.id) != owner => Err(IamError::exists("account", &taken.name)),
             _ => Ok(()),
+        }
+    }
+
+    async fn chosen_account_id(&self, text: &str) -> Result<AccountId> {
+        let id = AccountId::parse(text).ok_or_else(|| {
+            IamError::Validation(format!("The account id {text:?} must have 12 digits."))
+        })?;
+        match self.metadata().account(id).await? {
+            Some(_) => Err(IamError::exists("account", text)),
+            None => Ok(id),
         }
     }
 

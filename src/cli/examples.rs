@@ -81,6 +81,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         &[
             ("Show what would change", "cluster.toml --dry-run"),
             ("Make the changes", "cluster.toml"),
+            ("Exit 3 if the store differs", "cluster.toml --check"),
         ],
     ),
     (

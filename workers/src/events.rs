@@ -64,8 +64,8 @@ pub struct Notifier {
     clock: Arc<dyn Clock>,
     net: Arc<dyn Net>,
     board: StatusBoard,
-    /// The running deliveries by webhook number, each with the webhook's name.
-    deliveries: TaskSet<u64, String, JoinError>,
+    /// The running deliveries by webhook number, each with the webhook that it started with.
+    deliveries: TaskSet<u64, Webhook, JoinError>,
     paused: watch::Sender<bool>,
     refusal_timeout: Duration,
 }
@@ -134,7 +134,7 @@ impl Notifier {
         );
         tracing::info!(webhook = name, "started delivering events to a webhook");
         self.deliveries
-            .start(number, name, || delivery.run().map(Ok).boxed());
+            .start(number, webhook, || delivery.run().map(Ok).boxed());
         Ok(())
     }
 }
@@ -158,13 +158,15 @@ impl Worker for Notifier {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let webhooks = self.metadata.webhooks().await?;
-        self.deliveries.collect(|webhook, _, _| {
+        self.deliveries.collect(|started, _, _| {
+            let webhook = &started.name;
             tracing::error!(webhook, "a webhook's delivery task failed: restarting it");
         });
-        self.deliveries.retain(|number, name| {
-            let is_kept = webhooks.iter().any(|entry| entry.number == *number);
+        // The delivery of a changed webhook starts again below, from its saved cursor.
+        self.deliveries.retain(|_, started| {
+            let is_kept = webhooks.contains(started);
             if !is_kept {
-                tracing::info!(webhook = name, "a webhook was removed");
+                tracing::info!(webhook = started.name, "a webhook was changed or removed");
             }
             is_kept
         });
@@ -205,5 +207,5 @@ impl Worker for Notifier {
     }
 }
 
-/// Interval between checks for added or removed webhooks.
+/// Interval between checks for added, changed or removed webhooks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,5 +1,6 @@
 //! The API for buckets.
 
+pub mod configuration;
 pub mod quotas;
 pub mod rate_limits;
 pub mod read_modes;
@@ -9,6 +10,7 @@ pub mod switches;
 use holdfast_model::change::Versioning;
 use serde::{Deserialize, Serialize};
 
+use crate::buckets::configuration::BucketConfiguration;
 use crate::buckets::quotas::QuotaView;
 use crate::buckets::rate_limits::RateLimitView;
 use crate::buckets::switches::BucketSwitches;
@@ -29,6 +31,12 @@ endpoints! {
     /// Gives a bucket another storage policy.
     SetBucketStoragePolicy(bucket): PUT "/admin/v1/buckets/{bucket}/policy",
         BucketChange => DoneView;
+    /// Shows a bucket's CORS rules, encryption, tags, events and website. This also needs their S3 actions.
+    GetBucketConfiguration(bucket): GET "/admin/v1/buckets/{bucket}/configuration",
+        () => BucketConfiguration;
+    /// Changes a bucket's CORS rules, encryption, tags, events and website, in this order. This also needs their S3 actions.
+    ChangeBucketConfiguration(bucket): PUT "/admin/v1/buckets/{bucket}/configuration",
+        BucketConfiguration => DoneView;
     /// Ends the protection of a bucket that held the audit log. This also needs `holdfast:ChangeAuditLog`.
     ReleaseAuditBucket(bucket): DELETE "/admin/v1/buckets/{bucket}/audit-log",
         () => DoneView;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use self::dead_letters::DeadLetterView;
 use crate::endpoint::route::DeletedView;
 use crate::endpoint::{WorkerChoice, endpoints};
+use crate::links::registry::SecretComparisonView;
 
 endpoints! {
     /// Lists the webhooks.
@@ -21,12 +22,23 @@ endpoints! {
     /// Shows a webhook and its newest 100 dead letters.
     GetWebhook(webhook): GET "/admin/v1/webhooks/{webhook}",
         () => WebhookStatusView, worker(WorkerChoice::Notifier);
+    /// Replaces a webhook's address and allowances, and keeps its pending events. An omitted `token` stays, and an empty one is removed.
+    UpdateWebhook(webhook): PUT "/admin/v1/webhooks/{webhook}",
+        CreateWebhook => WebhookView, all_rights(), worker(WorkerChoice::Notifier);
+    /// Reports whether a webhook has this `token`. It changes nothing.
+    CompareWebhookToken(webhook): POST "/admin/v1/webhooks/{webhook}/compare-token",
+        CreateWebhook => SecretComparisonView, worker(WorkerChoice::Notifier);
     /// Deletes a webhook that no bucket uses.
     DeleteWebhook(webhook): DELETE "/admin/v1/webhooks/{webhook}",
         () => DeletedView, worker(WorkerChoice::Notifier);
     /// Posts a test event.
     TestWebhook(webhook): POST "/admin/v1/webhooks/{webhook}/test",
         () => WebhookTestView, worker(WorkerChoice::Notifier);
+}
+
+/// Returns the ARN by which a notification rule names a webhook.
+pub fn webhook_arn(name: &str) -> String {
+    format!("arn:holdfast:sqs::{name}:webhook")
 }
 
 /// `GET /admin/v1/webhooks`.
@@ -77,7 +89,7 @@ pub struct WebhookStatusView {
     pub delivered_by: Option<String>,
 }
 
-/// The body of `POST /admin/v1/webhooks`.
+/// The body of `POST /admin/v1/webhooks`, and without `name` of the routes that change or compare a webhook.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]

@@ -10,6 +10,7 @@
 //! compares with them to detect manual changes.
 
 mod access;
+mod check;
 mod export;
 mod file;
 mod plan;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_admin_api::api;
+use holdfast_admin_api::buckets::configuration::BucketConfiguration;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
 use holdfast_admin_api::settings::applied::AppliedChange;
 use holdfast_admin_api::storage::nodes::{EMPTY_DATABASE, FOREIGN_DRIVES, NodeView};
@@ -34,7 +36,7 @@ use tokio::time::{Instant, sleep};
 use self::file::{BucketEntry, ClusterFile};
 use self::plan::history::BucketHistory;
 use self::plan::regions::remote_region;
-use self::plan::{Change, Cluster, Plan, PlanOptions, Stage, notes, plan};
+use self::plan::{Change, Cluster, Plan, PlanOptions, Stage, notes, plan, preview};
 use self::report::{Outcome, Report};
 use super::Admin;
 use super::client::ApiResponse;
@@ -48,12 +50,16 @@ pub struct ApplyArgs {
     /// Show what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Change nothing, and exit 3 if the store differs from the file, or has a user, a right or a
+    /// public bucket that the file does not declare.
+    #[arg(long, conflicts_with_all = ["dry_run", "yes", "force", "partial"])]
+    check: bool,
     /// Also override changes that were made by hand since the last run, and make changes that
     /// delete history, such as a shorter window.
     #[arg(long)]
     yes: bool,
-    /// Drain and remove nodes and drives that are not in the file, and delete such policies, links and
-    /// bandwidth limits. Also delete the users, roles and providers that were taken out of this file, with
+    /// Drain and remove nodes and drives that are not in the file, and delete such policies, links,
+    /// webhooks and bandwidth limits. Also delete the users, roles and providers that were taken out of this file, with
     /// their keys and sessions. Buckets are never deleted.
     #[arg(long)]
     prune: bool,
@@ -123,7 +129,7 @@ impl Admin {
             eprintln!("warning: {warning}");
         }
         let options = PlanOptions {
-            override_manual: args.yes,
+            override_manual: args.yes || args.check,
             prune: args.prune,
             force: args.force,
         };
@@ -136,13 +142,18 @@ impl Admin {
                 next_line: now,
             },
         };
-        let mut report = Report::new(self.json, args.dry_run);
-        let mut last = if args.dry_run {
+        let mut report = Report::new(self.json, args.dry_run || args.check);
+        let mut last = if args.dry_run || args.check {
             let cluster = run.read_cluster().await?;
-            plan(&run.file, &cluster, options)
+            preview(&run.file, cluster, options)
         } else {
             run.converge(options, &mut report).await?
         };
+        if args.check {
+            // These entities were taken out of the file, so they are reported as undeclared.
+            last.left.retain(|it| !it.what.starts_with("IAM "));
+            return report.finish_check(last, self.undeclared(&run.file).await?);
+        }
         if args.partial {
             plan::regions::defer_remote(&mut last);
         }
@@ -162,19 +173,17 @@ impl Run<'_> {
             let mut cluster = self.read_cluster().await?;
             cluster.zones_are_fresh = zones_are_fresh;
             let plan = plan(&self.file, &cluster, options);
-            let untried = plan.changes.iter().filter(|it| !report.has(it));
-            let untried: Vec<Change> = untried.cloned().collect();
-            if let Some(node) = self.offline_node(&cluster, untried.is_empty()) {
+            let next = plan.next_step(|it| report.has(it));
+            if let Some(node) = self.offline_node(&cluster, next.is_empty()) {
                 let cause = format!("node {} is offline: {}", node.name, node.reason);
                 if self.retry.wait(&cause).await {
                     continue;
                 }
             }
-            let Some(stage) = untried.first().map(|change| change.stage) else {
+            let Some(stage) = next.first().map(|change| change.stage) else {
                 self.save_notes(&cluster).await?;
                 return Ok(plan);
             };
-            let next = untried.into_iter().filter(|it| it.stage == stage);
             let is_bucket_change = |it: &&Change| (Stage::Bucket..Stage::Key).contains(&it.stage);
             let mut bucket_changes = plan.changes.iter().filter(is_bucket_change);
             let is_refused = plan
@@ -190,7 +199,7 @@ impl Run<'_> {
                 }
                 continue;
             }
-            self.make_changes(next.collect(), &cluster, report).await?;
+            self.make_changes(next, &cluster, report).await?;
             zones_are_fresh |= stage == Stage::Node;
         }
     }
@@ -311,6 +320,10 @@ impl Run<'_> {
         if !self.file.link.is_empty() {
             self.read_links(cluster).await?;
         }
+        let has_events = |it: &BucketEntry| it.events.iter().flatten().next().is_some();
+        if !self.file.webhook.is_empty() || self.file.bucket.iter().any(has_events) {
+            self.read_webhooks(cluster).await?;
+        }
         if self.file.has_bandwidth() {
             let limits = self.get(api::ListBandwidthLimits.request()).await?;
             cluster.bandwidth_limits = Some(limits.limits);
@@ -324,9 +337,17 @@ impl Run<'_> {
         for bucket in &cluster.buckets {
             let entry = self.file.bucket.iter().find(|it| it.name() == bucket.name);
             let has_read_mode = entry.is_some_and(|it| it.read_mode.is_some());
+            let has_configuration =
+                entry.is_some_and(|it| it.configuration() != BucketConfiguration::default());
             if entry.is_some_and(BucketEntry::has_retention) {
                 let view = self.get(api::GetBucketRetention::new(&bucket.name).request());
                 cluster.retention.insert(bucket.name.clone(), view.await?);
+            }
+            if has_configuration {
+                let view = self.get(api::GetBucketConfiguration::new(&bucket.name).request());
+                cluster
+                    .configurations
+                    .insert(bucket.name.clone(), view.await?);
             }
             if has_read_mode {
                 let view = self.get(api::GetBucketReadMode::new(&bucket.name).request());
@@ -361,6 +382,20 @@ impl Run<'_> {
             }
         }
         cluster.links = Some(links);
+        Ok(())
+    }
+
+    async fn read_webhooks(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        cluster.webhooks = Some(self.get(api::ListWebhooks.request()).await?.webhooks);
+        for entry in self.file.webhook.clone() {
+            let (name, body) = (entry.name(), entry.request());
+            if body.token.is_some() && plan::webhooks::find(cluster, name).is_some() {
+                let request = api::CompareWebhookToken::new(name).with(&body);
+                if !self.get(request).await?.is_equal {
+                    cluster.outdated_tokens.push(body.name);
+                }
+            }
+        }
         Ok(())
     }
 

@@ -3,7 +3,9 @@
 pub(crate) mod quota;
 pub(crate) mod rate_limit;
 mod read_mode;
+mod show;
 mod switches;
+pub(crate) mod words;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
@@ -19,7 +21,7 @@ use crate::buckets::switches::SwitchCommand;
 use crate::iam::publish::PublishArgs;
 use crate::regions::BucketConfineArgs;
 use crate::storage::policies::ReencodeArgs;
-use crate::text::show;
+use crate::text::show::buckets;
 use crate::{Admin, done};
 
 #[derive(Debug, Subcommand)]
@@ -28,7 +30,7 @@ pub enum BucketCommand {
     List,
     /// Create a bucket.
     Create(BucketCreateArgs),
-    /// Show a bucket's usage, storage policy, limits and access.
+    /// Show a bucket's usage and all its settings.
     Show {
         /// The bucket.
         name: String,
@@ -87,7 +89,7 @@ pub struct BucketCreateArgs {
 impl Admin {
     pub(super) async fn bucket(&self, command: BucketCommand) -> anyhow::Result<()> {
         match command {
-            BucketCommand::List => self.print_value(&self.all_buckets().await?, show::buckets),
+            BucketCommand::List => self.print_value(&self.all_buckets().await?, buckets),
             BucketCommand::Create(args) => {
                 let change = BucketChange {
                     name: Some(args.name),
@@ -130,9 +132,5 @@ impl Admin {
         let bucket = buckets.into_iter().find(|it| it.name == name);
         bucket
             .with_context(|| format!("there is no bucket {name}: see `holdfast admin bucket list`"))
-    }
-
-    async fn show_bucket(&self, name: &str) -> anyhow::Result<()> {
-        self.print_value(&self.find_bucket(name).await?, show::bucket)
     }
 }

@@ -9,7 +9,7 @@ use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::{ADMIN_SERVICE, api};
 use holdfast_gateway::pipeline::service::S3Service as _;
 use holdfast_gateway::request::Request;
-use holdfast_identity::Principal;
+use holdfast_identity::{Identity, Principal};
 use holdfast_metadata::model::Versioning;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -22,6 +22,7 @@ use holdfast_s3::op::{
 
 use crate::buckets::parse_name;
 use crate::catalog::Catalog;
+use crate::http::access::Caller;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, handlers};
 use crate::iam::bucket_access::{authorize, context};
@@ -101,9 +102,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
             };
             // Make this request as the caller, because stored lifecycle rules record whether their
             // author may change the audit log.
-            let mut as_caller = Request::clone(&request);
-            as_caller.principal = Principal::Signed(Arc::clone(call.identity()?));
-            let as_caller = Arc::new(as_caller);
+            let as_caller = request_as(catalog, call.caller()?, Arc::clone(call.identity()?));
             warnings = s3.put_bucket_lifecycle(&as_caller, input).await?.0;
         }
         Some(None) => {
@@ -116,12 +115,26 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
     Ok(DoneView { done, warnings })
 }
 
-fn internal_request(catalog: &Catalog) -> Arc<Request> {
+pub(super) fn internal_request(catalog: &Catalog) -> Arc<Request> {
     let now = Timestamp::from_ms(catalog.clock.now_ms());
-    Arc::new(Request::internal("retention", ADMIN_SERVICE, now))
+    Arc::new(Request::internal("bucket-settings", ADMIN_SERVICE, now))
 }
 
-fn none_if_absent<T>(absent: ErrorCode, found: Result<T, S3Error>) -> Reply<Option<T>> {
+/// Returns an internal request of `identity`, over the connection of `caller`.
+pub(super) fn request_as(
+    catalog: &Catalog,
+    caller: &Caller,
+    identity: Arc<Identity>,
+) -> Arc<Request> {
+    let mut request = Arc::unwrap_or_clone(internal_request(catalog));
+    if let Some(origin) = caller.origin {
+        request.set_connection(origin.client().unwrap_or(request.client), origin.is_tls);
+    }
+    request.principal = Principal::Signed(identity);
+    Arc::new(request)
+}
+
+pub(super) fn none_if_absent<T>(absent: ErrorCode, found: Result<T, S3Error>) -> Reply<Option<T>> {
     match found {
         Err(error) if error.code() == absent => Ok(None),
         found => Ok(Some(found?)),

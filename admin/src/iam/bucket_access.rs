@@ -11,8 +11,8 @@ use std::sync::Arc;
 use holdfast_admin_api::api;
 use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
 use holdfast_identity::{
-    AccessPolicy, CHANGE_AUDIT_LOG, Identity, PolicyKind, Principal, PublicAccessBlock, Query, arn,
-    evaluate,
+    AccessPolicy, CHANGE_AUDIT_LOG, Grantee, Identity, PolicyKind, Principal, PublicAccessBlock,
+    Query, arn, evaluate,
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
@@ -219,7 +219,19 @@ fn view(bucket: &BucketContext, parts: &Parts, block: PublicAccessBlock) -> Buck
     let access = &bucket.access;
     let has_acls = access.ownership != holdfast_identity::ObjectOwnership::BucketOwnerEnforced;
     let public_object_acls = has_acls && !block.ignore_public_acls;
+    let grants = access.acl.grants.iter().filter_map(|grant| {
+        let grantee = match &grant.grantee {
+            Grantee::AllUsers if public_object_acls => "everyone".to_owned(),
+            Grantee::AuthenticatedUsers if public_object_acls => "every account".to_owned(),
+            Grantee::Account(it) if has_acls && it.id != access.owner.id => {
+                format!("account {}", it.id)
+            }
+            _ => return None,
+        };
+        Some(format!("{} for {grantee}", grant.permission))
+    });
     BucketAccessView {
+        acl_grants: grants.collect(),
         published: parts.prefixes.iter().cloned().collect(),
         blocked: block.restrict_public_buckets && !parts.prefixes.is_empty(),
         may_be_denied: parts.may_be_denied(&bucket.bucket.name),
@@ -258,28 +270,37 @@ pub(crate) async fn guard_audit_log(catalog: &Catalog, caller: &Caller, name: &s
     }
 }
 
-/// Authorizes `action` on a bucket as for an S3 request. In another account an administrator acts
-/// as that account's root.
+/// Returns the identity with which the caller acts on a bucket. In another account an administrator
+/// acts as that account's root.
+pub(crate) async fn acting_identity(
+    catalog: &Catalog,
+    caller: &Caller,
+    bucket: &BucketContext,
+) -> Reply<Arc<Identity>> {
+    let owner = &bucket.access.owner;
+    if owner.id == caller.identity.account.id {
+        return Ok(Arc::clone(&caller.identity));
+    }
+    catalog
+        .iam_session(caller, Some(&owner.id.to_string()))
+        .await?;
+    Ok(Arc::new(Identity::root(owner.clone(), "")))
+}
+
+/// Authorizes `action` on a bucket as for an S3 request of the [`acting_identity`].
 pub(crate) async fn authorize(
     catalog: &Catalog,
     caller: &Caller,
     bucket: &BucketContext,
     action: &str,
 ) -> Reply<()> {
-    let (name, owner) = (&bucket.bucket.name, &bucket.access.owner);
+    let name = &bucket.bucket.name;
     if bucket.holds_backups && !caller.identity.is_cluster_root() {
         return Err(AdminError::denied(format!(
             "bucket {name} is used for metadata backups; use a root key of the first account"
         )));
     }
-    let identity = if owner.id == caller.identity.account.id {
-        Arc::clone(&caller.identity)
-    } else {
-        catalog
-            .iam_session(caller, Some(&owner.id.to_string()))
-            .await?;
-        Arc::new(Identity::root(owner.clone(), ""))
-    };
+    let identity = acting_identity(catalog, caller, bucket).await?;
     let (principal, resource) = (Principal::Signed(identity), arn::bucket(name));
     let query = Query {
         principal: &principal,

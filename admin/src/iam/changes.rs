@@ -30,7 +30,10 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
     let mut session = catalog.iam_session(call.caller()?, account).await?;
     let mut warnings = Vec::new();
     let mut key = apply_change(&session, &request, &mut warnings).await?;
-    if let IamRequest::CreateAccount { name, without_key } = &request {
+    if let IamRequest::CreateAccount {
+        name, without_key, ..
+    } = &request
+    {
         session = session.in_account(name).await?;
         if let Some(unwanted) = key.take_if(|_| *without_key) {
             session
@@ -69,7 +72,9 @@ async fn apply_change(
 ) -> Reply<Option<AccessKey>> {
     use IamRequest as R;
     match request {
-        R::CreateAccount { name, .. } => return Ok(Some(iam.create_account(name).await?.1)),
+        R::CreateAccount { name, id, .. } => {
+            return Ok(Some(iam.create_account(name, id.as_deref()).await?.1));
+        }
         R::RenameAccount { name, new_name } => iam.rename_account(name, new_name).await?,
         R::DeleteAccount { name } => iam.delete_account(name).await?,
         R::CreateUser { name } => drop(iam.create_user(name, None, &[]).await?),

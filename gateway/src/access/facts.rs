@@ -42,7 +42,7 @@ pub(crate) struct Facts {
     operation: OperationKind,
     headers: Headers,
     pub(super) query: Query,
-    pub(super) is_secure: bool,
+    pub(crate) is_secure: bool,
     pub(super) tls_version: Option<TlsVersion>,
     /// Set if the request's address is that of a proxy.
     pub(crate) unknown_client: Option<UnknownClient>,

@@ -185,16 +185,26 @@ async fn calls_are_authorized_by_resource_and_conditions() {
 async fn only_administrators_of_the_first_account_enter_other_accounts() {
     let store = Store::open().await;
     let root = store.root().await;
-    let (account, key) = root.create_account("films").await.unwrap();
+    let (account, key) = root.create_account("films", None).await.unwrap();
     assert_eq!(
-        code(root.create_account("Films").await),
+        code(root.create_account("Films", None).await),
         "EntityAlreadyExists"
     );
+    for (id, expected) in [
+        (account.id.to_string().as_str(), "EntityAlreadyExists"),
+        ("100000000001", "EntityAlreadyExists"),
+        ("12345", "ValidationError"),
+    ] {
+        assert_eq!(code(root.create_account("lab", Some(id)).await), expected);
+    }
     let films = store.session(&key.access_key).await;
     assert_eq!(films.account(), account.id);
     films.create_user("ann", None, &[]).await.unwrap();
     assert_eq!(code(root.get_user("ann").await), "NoSuchEntity");
-    assert_eq!(code(films.create_account("more").await), "AccessDenied");
+    assert_eq!(
+        code(films.create_account("more", None).await),
+        "AccessDenied"
+    );
     assert_eq!(code(films.in_account("holdfast").await), "AccessDenied");
     assert_eq!(
         code(films.delete_access_key(None, ROOT.0).await),
@@ -207,7 +217,10 @@ async fn only_administrators_of_the_first_account_enter_other_accounts() {
 
     let operator = store.user("operator", &[allow("admin:*", "*")]).await;
     let limited = store.session(&operator).await;
-    assert_eq!(code(limited.create_account("more").await), "AccessDenied");
+    assert_eq!(
+        code(limited.create_account("more", None).await),
+        "AccessDenied"
+    );
     assert_eq!(code(limited.in_account("films").await), "AccessDenied");
     root.attach_policy(Holder::User("operator"), ADMINISTRATOR)
         .await

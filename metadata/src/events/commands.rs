@@ -35,6 +35,27 @@ pub async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
     Ok(number)
 }
 
+/// Replaces the address of the webhook with this number. Its cursor and dead letters stay. A `token`
+/// of `None` keeps the token, and an empty one removes it.
+///
+/// # Errors
+/// `NotFound`.
+#[command]
+pub async fn update_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<()> {
+    let detail = crate::engine::apply::json(&webhook.detail)?;
+    let changed = tx
+        .execute(
+            "UPDATE webhooks SET detail = $2, token = NULLIF(COALESCE($3, token), '') \
+             WHERE webhook_number = $1",
+            values![webhook.number, &detail, webhook.token.as_deref()],
+        )
+        .await?;
+    match changed {
+        0 => Err(MetadataError::NotFound("webhook")),
+        _ => Ok(()),
+    }
+}
+
 /// Registers a consumer that reads the changes committed from now on. On PostgreSQL it starts at
 /// the oldest running transaction, whose rows are not visible yet.
 pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {

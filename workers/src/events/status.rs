@@ -93,7 +93,9 @@ impl StatusBoard {
         let mut board = self.cells.lock();
         let known = board.get(&webhook.name).filter(|status_cell| {
             let status = status_cell.get();
-            status.failing_since_ms.is_some() && status.sent == 0
+            status.failing_since_ms.is_some()
+                && status.sent == 0
+                && status.url == webhook.detail.url
         });
         let status_cell = known.map_or_else(|| Arc::new(StatusCell::new(webhook)), Arc::clone);
         board.insert(webhook.name.clone(), Arc::clone(&status_cell));

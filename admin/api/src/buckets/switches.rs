@@ -28,8 +28,8 @@ switches! {
             turned_on: "keeps a safe point in each region that it is copied to",
             turned_off: "keeps no safe points: if a region is lost, objects that were deleted \
                          meanwhile can't be brought back",
-            in_plan: "without safe points",
-            in_show: None,
+            deleted_when_off: Some("its safe points are deleted"),
+            in_show: Some(("safe points", "off")),
         },
     }
     streamed_uploads {
@@ -46,7 +46,7 @@ switches! {
             state_help: "Whether the bucket accepts them. They are off by default",
             turned_on: "accepts uploads of unknown length",
             turned_off: "refuses uploads of unknown length",
-            in_plan: "with streamed uploads",
+            deleted_when_off: None,
             in_show: Some(("uploads", "also streamed")),
         },
     }
@@ -77,8 +77,8 @@ pub struct SwitchText {
     pub turned_on: &'static str,
     /// The response after it was turned off.
     pub turned_off: &'static str,
-    /// The addition to `create bucket NAME` in a plan of `apply`, if the value is not the default.
-    pub in_plan: &'static str,
+    /// The warning in a plan of `apply`, if turning it off deletes data.
+    pub deleted_when_off: Option<&'static str>,
     /// The label and the value in `bucket show`, if the value is not the default.
     pub in_show: Option<(&'static str, &'static str)>,
 }

@@ -28,6 +28,9 @@ pub struct BucketAccessView {
     pub otherwise_public: bool,
     /// Whether single objects can be public by their own ACLs.
     pub public_object_acls: bool,
+    /// The grants of the bucket's ACL to others than its owner that are in effect, such as `READ for everyone`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acl_grants: Vec<String>,
     /// The bucket policy without the published prefixes. Only a GET returns it.
     pub policy: Option<String>,
     /// The parts of the given policy that can never match.

@@ -44,9 +44,11 @@ impl fmt::Display for HolderName {
 #[serde(tag = "change", rename_all = "kebab-case", deny_unknown_fields)]
 #[allow(missing_docs, reason = "each field is described with its variant")]
 pub enum IamRequest {
-    /// Creates an account, with a root key unless `without_key` is set.
+    /// Creates an account, with a root key unless `without_key` is set. Without `id` it gets a random one.
     CreateAccount {
         name: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        id: Option<String>,
         #[serde(default)]
         without_key: bool,
     },

@@ -68,14 +68,16 @@ impl Run<'_> {
                 .keys;
             for KeyEntry { pair, .. } in wanted {
                 let id = &pair.access_key;
-                if found
-                    .iter()
-                    .any(|it| it.access_key == *id && it.state == "enabled")
-                    && self
-                        .admin
-                        .client
-                        .is_secret_wrong(id, &pair.secret_key)
-                        .await
+                let Some(key) = found.iter().find(|it| it.access_key == *id) else {
+                    continue;
+                };
+                if key.state != "enabled" {
+                    cluster.unusable_keys.push(id.clone());
+                } else if self
+                    .admin
+                    .client
+                    .is_secret_wrong(id, &pair.secret_key)
+                    .await
                 {
                     cluster.keys_with_other_secrets.push(id.clone());
                 }

@@ -1,7 +1,7 @@
 //! `holdfast admin export`: prints the cluster file of a running store, that is, the TOML
 //! description that `holdfast admin apply` takes.
 //!
-//! Applying the file to the same store changes nothing. Default settings and all secrets are left
+//! Applying the file to the same store changes nothing, and `--check` finds nothing. Default settings and all secrets are left
 //! out. Entries are sorted, so that two exports can be compared with `diff`.
 
 mod access;
@@ -13,9 +13,11 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail};
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketView;
+use holdfast_admin_api::buckets::configuration::BucketConfiguration;
 use holdfast_admin_api::buckets::retention::{ObjectLockView, RetentionView};
 use holdfast_admin_api::buckets::switches::SWITCHES;
 use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::bucket_access::BucketAccessView;
 use holdfast_admin_api::regions::RegionsView;
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_admin_api::storage::nodes::NodeView;
@@ -28,7 +30,14 @@ use holdfast_model::regions::ObjectFilter;
 use holdfast_types::{DriveClass, Layout, SizeRule};
 use toml::Value;
 
-use self::document::{Document, Entry, GATEWAY, duration, list, quota, rate_limit, size, table};
+pub(super) use self::access::policy_name;
+pub(super) use self::document::size as exact_size;
+use self::document::{
+    CHECK, Document, Entry, GATEWAY, duration, list, quota, rate_limit, size, table,
+};
+use super::check;
+use super::plan::Remark;
+use crate::buckets::words;
 use crate::snapshots::settings::exact;
 use crate::storage::policies::copies::region_copy_text;
 use crate::text::progress::{Position, Progress};
@@ -49,8 +58,14 @@ impl Admin {
             file.push(Entry::named("worker", &name).with("pace", Some(pace)));
         }
         self.export_links(&mut file).await?;
+        self.export_webhooks(&mut file).await?;
         self.export_access(&mut file).await?;
-        self.export_buckets(&mut file).await?;
+        let acls = self.export_buckets(&mut file).await?;
+        let keys = self.fetch_if_allowed(api::ListKeys).await?;
+        let accepted = keys.iter().flat_map(check::root_keys).chain(acls);
+        if let Some(names) = list(accepted.map(|it| it.what)) {
+            file.push(Entry::new(CHECK).with("accept", Some(names)));
+        }
         if self.json {
             return out(&format!("{}\n", file.json()?));
         }
@@ -122,7 +137,9 @@ impl Admin {
         Ok(histories.map(|it| (it.bucket, it.settings)).collect())
     }
 
-    async fn export_buckets(&self, file: &mut Document) -> anyhow::Result<()> {
+    /// Exports the buckets. Returns the access that their ACLs give, which a file can't declare.
+    async fn export_buckets(&self, file: &mut Document) -> anyhow::Result<Vec<Remark>> {
+        let mut acls = Vec::new();
         let buckets = self.all_buckets().await?.buckets;
         let mut histories = self.history_settings().await?;
         let progress = Progress::start(self.json, "exporting buckets");
@@ -132,18 +149,29 @@ impl Admin {
                 done as u64,
                 buckets.len() as u64,
             ));
-            let entry = self.bucket_entry(bucket).await;
-            let entry = entry.with_context(|| format!("can't export bucket {}", bucket.name))?;
+            let entry = async {
+                let access = self.fetch(api::GetBucketAccess::new(&bucket.name)).await?;
+                acls.extend(check::acls(&bucket.name, &access));
+                let entry = self.bucket_entry(bucket, access).await?;
+                let request = api::GetBucketConfiguration::new(&bucket.name);
+                with_configuration(entry, self.bucket_part(request).await?)
+            };
+            let entry = entry
+                .await
+                .with_context(|| format!("can't export bucket {}", bucket.name))?;
             let history = histories.remove(&bucket.name).unwrap_or_default();
             file.push(with_history(entry, &history));
         }
-        Ok(())
+        Ok(acls)
     }
 
-    async fn bucket_entry(&self, bucket: &BucketView) -> anyhow::Result<Entry> {
+    async fn bucket_entry(
+        &self,
+        bucket: &BucketView,
+        access: BucketAccessView,
+    ) -> anyhow::Result<Entry> {
         let name = &bucket.name;
         let mode = self.fetch(api::GetBucketReadMode::new(name)).await?.mode;
-        let access = self.fetch(api::GetBucketAccess::new(name)).await?;
         let retention = self.fetch_if_allowed(api::GetBucketRetention::new(name));
         // The export must still work if the access key lacks this action.
         let (retention, gap) = match retention.await? {
@@ -194,6 +222,8 @@ impl Admin {
 }
 
 const NO_RETENTION: &str = "Versioning, lock and lifecycle are left out: the server is too old, or the key may not read them.";
+const NO_CONFIGURATION: &str = "CORS, encryption, tags, events and website are left out: the server is too old, or the key may not read them.";
+const REDIRECTS: &str = "Its website is left out, because redirects can be set only through S3.";
 const OTHER_RULES: &str =
     "Its lifecycle rules are left out, because some can be set only through S3.";
 
@@ -203,6 +233,27 @@ pub(crate) fn object_lock(lock: Option<ObjectLockView>) -> Option<Value> {
         lock if lock == ObjectLockView::default() => Some(true.into()),
         lock => Value::try_from(lock).ok(),
     }
+}
+
+fn with_configuration(
+    mut bucket: Entry,
+    all: Option<BucketConfiguration>,
+) -> anyhow::Result<Entry> {
+    let Some(mut all) = all else {
+        return Ok(bucket.with_comment(Some(NO_CONFIGURATION)));
+    };
+    let redirects = all.website.take_if(|it| it.has_redirects);
+    let (values, empty) = (
+        Value::try_from(&all)?,
+        Value::try_from(BucketConfiguration::empty())?,
+    );
+    for (key, _) in words::configuration(&all) {
+        bucket = bucket.with(
+            key,
+            values.get(key).filter(|it| **it != empty[key]).cloned(),
+        );
+    }
+    Ok(bucket.with_comment(redirects.map(|_| REDIRECTS)))
 }
 
 fn with_history(bucket: Entry, history: &HistorySettingsView) -> Entry {

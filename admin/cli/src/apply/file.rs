@@ -12,10 +12,14 @@ mod regions;
 mod retention;
 mod roles;
 mod values;
+mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use holdfast_admin_api::buckets::configuration::{
+    BucketConfiguration, CorsRuleView, EncryptionView, EventRuleView, WebsiteView,
+};
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::buckets::retention::{LifecycleRuleView, ObjectLockView};
@@ -43,6 +47,7 @@ pub(super) use self::links::LinkEntry;
 pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
 pub(super) use self::roles::{ProviderEntry, RoleEntry};
+pub(super) use self::webhooks::WebhookEntry;
 use crate::snapshots::OrOff;
 use crate::text::invalid::{Invalid, position};
 
@@ -56,6 +61,7 @@ pub(super) struct ClusterFile {
     pub(super) bandwidth_limit: Vec<BandwidthEntry>,
     pub(super) worker: Vec<WorkerEntry>,
     pub(super) link: Vec<LinkEntry>,
+    pub(super) webhook: Vec<WebhookEntry>,
     pub(super) policy: Vec<PolicyEntry>,
     pub(super) bucket: Vec<BucketEntry>,
     pub(super) account: Vec<AccountEntry>,
@@ -64,6 +70,7 @@ pub(super) struct ClusterFile {
     pub(super) iam_policy: Vec<IamPolicyEntry>,
     pub(super) role: Vec<RoleEntry>,
     pub(super) oidc_provider: Vec<ProviderEntry>,
+    pub(super) check: CheckEntry,
     /// Warnings about prefixes and parts of access policies that are unlikely to match, judging by
     /// their text alone.
     #[serde(skip)]
@@ -71,6 +78,14 @@ pub(super) struct ClusterFile {
     /// The absolute path of the file.
     #[serde(skip)]
     pub(super) path: String,
+}
+
+/// `[check]`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct CheckEntry {
+    /// The rights beyond the file that `--check` does not report, by their names in its report.
+    pub(super) accept: BTreeSet<String>,
 }
 
 /// `[[node]]`.
@@ -189,6 +204,11 @@ macro_rules! bucket_entry {
             pub(super) change_feed: Option<OrOff>,
             #[serde(default, deserialize_with = "history::schedules")]
             pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
+            cors: Option<Vec<CorsRuleView>>,
+            encryption: Option<EncryptionView>,
+            tags: Option<BTreeMap<String, String>>,
+            pub(super) events: Option<Vec<EventRuleView>>,
+            website: Option<WebsiteView>,
         }
 
         impl BucketEntry {
@@ -246,6 +266,16 @@ impl BucketEntry {
         self.name.get_ref()
     }
 
+    pub(super) fn configuration(&self) -> BucketConfiguration {
+        BucketConfiguration {
+            cors: self.cors.clone(),
+            encryption: self.encryption.clone(),
+            tags: self.tags.clone(),
+            events: self.events.clone(),
+            website: self.website.clone(),
+        }
+    }
+
     /// A warning for each prefix that is unlikely to match.
     fn prefix_warnings(&self) -> impl Iterator<Item = String> {
         let published = self.public.iter().flatten().map(|it| ("public", it));
@@ -254,13 +284,21 @@ impl BucketEntry {
             .iter()
             .flatten()
             .map(|it| ("lifecycle", &it.prefix));
-        published.chain(expiring).filter_map(|(setting, prefix)| {
-            Some(format!(
-                "`{setting}` of bucket {}: {}",
-                self.name(),
-                prefix_warning(prefix)?
-            ))
-        })
+        let events = self
+            .events
+            .iter()
+            .flatten()
+            .map(|it| ("events", &it.prefix));
+        published
+            .chain(expiring)
+            .chain(events)
+            .filter_map(|(setting, prefix)| {
+                Some(format!(
+                    "`{setting}` of bucket {}: {}",
+                    self.name(),
+                    prefix_warning(prefix)?
+                ))
+            })
     }
 }
 
@@ -279,6 +317,7 @@ impl ClusterFile {
         let loaded = parsed
             .load_documents(folder)
             .and_then(|()| parsed.load_links(folder))
+            .and_then(|()| parsed.load_webhooks(folder))
             .and_then(|()| parsed.load_keys(folder));
         loaded.map_err(|error| anyhow::anyhow!("{name}: {error:#}"))?;
         parsed.path = std::path::absolute(file)?.display().to_string();
@@ -298,6 +337,7 @@ impl ClusterFile {
             && file.gateway.is_none()
             && file.worker.is_empty()
             && file.link.is_empty()
+            && file.webhook.is_empty()
             && !file.has_bandwidth()
             && !file.has_iam()
         {
@@ -319,6 +359,7 @@ impl ClusterFile {
         check_names("bucket", text, self.bucket.iter().map(|it| &it.name))?;
         check_names("worker", text, self.worker.iter().map(|it| &it.name))?;
         check_names("link", text, self.link.iter().map(|it| &it.name))?;
+        check_names("webhook", text, self.webhook.iter().map(|it| &it.name))?;
         self.check_regions(text)?;
         self.check_iam(text)?;
         self.check_roles(text)?;
@@ -341,6 +382,10 @@ impl ClusterFile {
             let history = bucket.history(&HistorySettingsView::default()).validate();
             history.map_err(|error| invalid_at(text, &bucket.name, error.to_string()))?;
             if let Some(reason) = bucket.retention_problem() {
+                return Err(invalid_at(text, &bucket.name, reason));
+            }
+            if let Err(error) = bucket.configuration().to_s3() {
+                let reason = format!("bucket {}: {error}", bucket.name());
                 return Err(invalid_at(text, &bucket.name, reason));
             }
             if bucket.account.as_deref() == Some("") {
@@ -510,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_that_the_server_would_refuse_is_refused_with_the_file() {
+    fn settings_that_the_server_would_refuse_are_refused_with_the_file() {
         for (setting, expected) in [
             ("lifecycle = [{ expire_days = 0 }]", "positive integer"),
             ("lifecycle = [{ noncurrent_days = 0 }]", "positive integer"),
@@ -518,6 +563,23 @@ mod tests {
             (
                 "object_lock = { mode = \"governance\", days = 0 }",
                 "`object_lock` of bucket films",
+            ),
+            (
+                "cors = [{ origins = ['*'], methods = ['get'] }]",
+                "`cors`: Found unsupported HTTP method",
+            ),
+            (
+                "encryption = { algorithm = 'AES256', kms_key = 'k' }",
+                "`encryption`: a KMSMasterKeyID is not applicable",
+            ),
+            ("tags = { 'aws:a' = 'b' }", "`tags`: System tags"),
+            (
+                "events = [{ webhook = 'a', on = ['s3:*'] }]",
+                "`events`: A specified event",
+            ),
+            (
+                "website = { error = '404.html' }",
+                "`website`: A value for IndexDocument",
             ),
         ] {
             let message = refused(&format!("[[bucket]]\nname = \"films\"\n{setting}"));
@@ -603,6 +665,14 @@ mod tests {
             (
                 "[[user]]\nname = \"a\"\n[[user]]\nname = \"A\"",
                 "line 4, column 8: user A is defined twice",
+            ),
+            (
+                "[[account]]\nname = \"a\"\nid = \"42\"",
+                "line 3, column 6: an account id has 12 digits",
+            ),
+            (
+                "[[account]]\nname = 'a'\nid = '200000000002'\n[[account]]\nname = 'b'\nid = '200000000002'",
+                "line 5, column 8: the id 200000000002 is given to two accounts",
             ),
             (
                 "[[user]]\nname = \"a\"\nsecret_key = \"s\"",

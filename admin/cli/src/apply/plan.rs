@@ -15,6 +15,8 @@ mod account_limits;
 mod bandwidth;
 mod bucket_access;
 mod buckets;
+mod configuration;
+mod difference;
 mod gateway;
 pub(super) mod history;
 pub(super) mod iam;
@@ -22,13 +24,16 @@ pub(super) mod keys;
 pub(super) mod links;
 mod nodes;
 mod policies;
+mod preview;
 pub(super) mod regions;
 mod retention;
+pub(super) mod webhooks;
 mod workers;
 
 use std::collections::BTreeMap;
 
 use holdfast_admin_api::buckets::BucketView;
+use holdfast_admin_api::buckets::configuration::BucketConfiguration;
 use holdfast_admin_api::buckets::retention::RetentionView;
 use holdfast_admin_api::endpoint::ApiRequest;
 use holdfast_admin_api::iam::account_limits::AccountLimitsView;
@@ -42,12 +47,16 @@ use holdfast_admin_api::settings::gateways::GatewaySettingsView;
 use holdfast_admin_api::storage::drives::DriveView;
 use holdfast_admin_api::storage::nodes::NodeView;
 use holdfast_admin_api::storage::policies::PolicyView;
+use holdfast_admin_api::webhooks::WebhookView;
 use holdfast_identity::policy_json;
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::file::ClusterFile;
+pub(super) use self::difference::Difference;
+use self::preview::Effect;
+pub(super) use self::preview::preview;
+use super::file::{BucketEntry, ClusterFile};
 
 /// The current state of the cluster.
 #[derive(Debug, Clone, Default)]
@@ -69,6 +78,13 @@ pub(super) struct Cluster {
     pub(super) links: Option<Vec<LinkView>>,
     /// The links that have the file's access key but a different secret.
     pub(super) outdated_secrets: Vec<String>,
+    /// `None` if the file has no `[[webhook]]` and no events.
+    pub(super) webhooks: Option<Vec<WebhookView>>,
+    /// The webhooks that lack the file's token.
+    pub(super) outdated_tokens: Vec<String>,
+    /// CORS rules, encryption, tags, events and website by bucket name, for the buckets where the
+    /// file sets any of them.
+    pub(super) configurations: BTreeMap<String, BucketConfiguration>,
     /// Read modes by bucket name, for the buckets whose read mode the file sets.
     pub(super) read_modes: BTreeMap<String, String>,
     /// Histories by bucket name, for the buckets whose history the file configures.
@@ -84,6 +100,8 @@ pub(super) struct Cluster {
     pub(super) keys: BTreeMap<String, Vec<String>>,
     /// The file's keys that already exist with a different secret.
     pub(super) keys_with_other_secrets: Vec<String>,
+    /// The file's keys that exist, but are disabled or expired.
+    pub(super) unusable_keys: Vec<String>,
     /// IAM entities by note name, or `None` if they were not read.
     pub(super) iam: Option<BTreeMap<String, EntityView>>,
     /// Limits by the account's name in the file, for the accounts whose limits the file sets.
@@ -144,9 +162,22 @@ pub(super) struct Change {
     pub(super) stage: Stage,
     /// Description of the change. It is unique, so it also identifies the change.
     pub(super) description: String,
-    /// Description of the follow-up changes that are planned once this change is made.
-    pub(super) follow_up: String,
+    /// The settings that it changes.
+    pub(super) differences: Vec<Difference>,
+    /// Its result in a dry run, if later changes depend on it.
+    effect: Option<Effect>,
     pub(super) request: ApiRequest,
+}
+
+impl Change {
+    fn showing(&mut self, differences: impl IntoIterator<Item = Difference>) {
+        self.differences.extend(differences);
+    }
+
+    fn causing(&mut self, effect: Effect) -> &mut Self {
+        self.effect = Some(effect);
+        self
+    }
 }
 
 /// An item that differs from the file, and the reason.
@@ -172,6 +203,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions) 
     links::plan(file, cluster, options, &mut plan);
     gateway::plan(file, cluster, options, &mut plan);
     workers::plan(file, cluster, options, &mut plan);
+    webhooks::plan(file, cluster, options, &mut plan);
+    iam::check_account_ids(file, cluster, &mut plan);
     plan.changes.sort_by_key(|change| change.stage);
     plan
 }
@@ -185,6 +218,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     links::note(file, cluster, &mut current);
     gateway::note(file, cluster, &mut current);
     workers::note(file, cluster, &mut current);
+    webhooks::note(file, cluster, &mut current);
     nodes::note(file, cluster, &mut current);
     policies::note(file, cluster, &mut current);
     buckets::note(file, cluster, &mut current);
@@ -218,6 +252,7 @@ fn is_in_file(file: &ClusterFile, note: &str) -> bool {
         "region" => regions::is_named(file, name),
         "bandwidth" => bandwidth::is_named(file, note),
         "link" => file.link.iter().any(|it| it.name() == name),
+        "webhook" => webhooks::is_named(file, name),
         "worker" => file.worker.iter().any(|it| it.name() == name),
         _ => file.bucket.iter().any(|it| it.name() == name),
     }
@@ -240,6 +275,7 @@ impl Cluster {
             "region" => self.regions.is_none() || self.region(name).is_some(),
             "bandwidth" => bandwidth::may_exist(self, note),
             "link" => self.links.is_none() || links::find(self, name).is_some(),
+            "webhook" => self.webhooks.is_none() || webhooks::find(self, name).is_some(),
             "worker" | "gateway" => true,
             _ => self.buckets.iter().any(|it| it.name == name),
         }
@@ -248,6 +284,12 @@ impl Cluster {
     fn region(&self, name: &str) -> Option<&RegionView> {
         let regions = &self.regions.as_ref()?.regions;
         regions.iter().find(|it| it.name == name)
+    }
+
+    /// Returns the account with this name or id.
+    fn account(&self, given: &str) -> Option<&EntityView> {
+        let mut accounts = self.accounts.iter();
+        accounts.find(|it| it.id == given || it.name.eq_ignore_ascii_case(given))
     }
 
     pub(super) fn entity(&self, note: &str) -> Option<&EntityView> {
@@ -269,6 +311,8 @@ struct Setting {
     wanted: Option<String>,
     /// The default value, which the setting has until it is first changed.
     default_value: Option<String>,
+    /// Both values in plain words, if `now` and `wanted` are not fit to be read.
+    words: Option<Difference>,
 }
 
 impl Setting {
@@ -295,6 +339,11 @@ impl Setting {
         self.wanted.as_ref().unwrap_or(&self.now)
     }
 
+    fn difference(&self) -> Difference {
+        let of_values = || Difference::of_values(self.name(), &self.now, self.wanted());
+        self.words.clone().unwrap_or_else(of_values)
+    }
+
     /// Adds the note for this setting. If the file has the setting, its value is noted once the
     /// cluster has it. If the file omits the setting, the first value seen is noted. Should the
     /// file add the setting later, a manual change in between is then detected.
@@ -310,8 +359,23 @@ impl Setting {
 type Notes = BTreeMap<String, String>;
 
 impl Plan {
-    fn add_change<V>(&mut self, stage: Stage, description: String, request: ApiRequest<V>) {
-        self.changes.push(change(stage, description, request));
+    /// Returns the changes to make before planning again: the untried ones of the earliest stage.
+    pub(super) fn next_step(&self, was_tried: impl Fn(&Change) -> bool) -> Vec<Change> {
+        let mut untried = self.changes.iter().filter(|it| !was_tried(it)).peekable();
+        let stage = untried.peek().map(|it| it.stage);
+        untried
+            .take_while(|it| Some(it.stage) == stage)
+            .cloned()
+            .collect()
+    }
+
+    fn add_change<V>(
+        &mut self,
+        stage: Stage,
+        description: String,
+        request: ApiRequest<V>,
+    ) -> &mut Change {
+        self.changes.push_mut(change(stage, description, request))
     }
 
     /// Reports a manual change that is left in place.
@@ -331,6 +395,20 @@ impl Plan {
 
     fn has_problem(&self, what: &str) -> bool {
         self.problems.iter().any(|it| it.what == what)
+    }
+
+    /// Returns the file's buckets that have a state in `states`, each with that state. A bucket with
+    /// a problem is skipped, because it may belong to another account.
+    fn existing<'a, T>(
+        &self,
+        file: &'a ClusterFile,
+        states: &'a BTreeMap<String, T>,
+    ) -> Vec<(&'a BucketEntry, &'a T)> {
+        let entries = file.bucket.iter();
+        let entries = entries.filter(|it| !self.has_problem(&format!("bucket {}", it.name())));
+        entries
+            .filter_map(|it| Some((it, states.get(it.name())?)))
+            .collect()
     }
 
     /// Returns the differing settings that the file may change. The other differing settings are
@@ -360,7 +438,8 @@ impl Plan {
         }
         let may_change = setting.may_change(cluster, options);
         if !may_change {
-            let (name, now, wanted) = (setting.name(), &setting.now, setting.wanted());
+            let (name, Difference { before, after, .. }) = (setting.name(), setting.difference());
+            let (now, wanted) = (before.join("; "), after.join("; "));
             let reason = format!("{name} was set by hand to {now}, but the file says {wanted}");
             self.keep_manual_change(what.to_owned(), &reason);
         }
@@ -380,8 +459,8 @@ impl Plan {
         for (setting, request) in settings {
             if self.needs_change(what, &setting, cluster, options) {
                 let label = setting.name().replace('_', " ");
-                let description = format!("set the {label} of {what}: {}", setting.wanted());
-                self.add_change(stage, description, request);
+                self.add_change(stage, format!("set the {label} of {what}"), request)
+                    .showing([setting.difference()]);
             }
         }
     }
@@ -402,7 +481,8 @@ fn change<V>(stage: Stage, description: String, request: ApiRequest<V>) -> Chang
     Change {
         stage,
         description,
-        follow_up: String::new(),
+        differences: Vec::new(),
+        effect: None,
         request: request.untyped(),
     }
 }

@@ -2,10 +2,15 @@
 //! output is printed once, at the end.
 
 use anyhow::bail;
+use holdfast_admin_api::units::count;
 use serde::Serialize;
 
-use super::plan::{Change, Plan, Remark};
+use super::plan::{Change, Difference, Plan, Remark};
 use crate::out;
+
+/// The exit code of `--check` if the store differs from its file. An error exits with 1, and an
+/// invalid command line with 2.
+const EXIT_DRIFT: i32 = 3;
 
 /// The result of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +38,9 @@ struct View {
     left: Vec<Remark>,
     /// Differences from the file that only an operator can resolve.
     problems: Vec<Remark>,
+    /// With `--check`: the principals and rights beyond the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    undeclared: Option<Vec<Remark>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -41,6 +49,20 @@ struct ChangeView {
     /// `planned`, `done`, `too-early` or `failed`.
     state: &'static str,
     reason: Option<String>,
+    deletes_data: bool,
+    settings: Vec<Difference>,
+}
+
+impl ChangeView {
+    fn new(change: Change, state: &'static str, reason: Option<String>) -> Self {
+        Self {
+            what: change.description,
+            state,
+            reason,
+            deletes_data: change.differences.iter().any(|it| !it.deletes.is_empty()),
+            settings: change.differences,
+        }
+    }
 }
 
 impl Report {
@@ -69,13 +91,14 @@ impl Report {
 
     pub(super) fn add(&mut self, change: Change, outcome: Outcome) -> anyhow::Result<()> {
         let description = &change.description;
-        self.print_line(&match &outcome {
+        let line = match &outcome {
             Outcome::Done => format!("{description}: done"),
             Outcome::TooEarly(reason) => format!("{description}: not yet: {reason}"),
             Outcome::Failed(reason) | Outcome::Unavailable(reason) => {
                 format!("{description}: FAILED: {reason}")
             }
-        })?;
+        };
+        self.print_change(&line, &change)?;
         self.changes.push((change, outcome));
         Ok(())
     }
@@ -87,13 +110,15 @@ impl Report {
         out(&format!("{line}\n"))
     }
 
-    /// Prints the summary. `last` is the final plan, which lists the remaining differences from the
-    /// file.
-    pub(super) fn finish(mut self, last: Plan) -> anyhow::Result<()> {
-        if self.is_dry_run {
-            for change in &last.changes {
-                self.print_line(&format!("would {}{}", change.description, change.follow_up))?;
-            }
+    fn print_change(&self, line: &str, change: &Change) -> anyhow::Result<()> {
+        let details = String::from_iter(change.differences.iter().map(Difference::text));
+        self.print_line(format!("{line}\n{details}").trim_end())
+    }
+
+    /// Prints the differences from the file that remain.
+    fn print_plan(&self, last: &Plan) -> anyhow::Result<()> {
+        for change in last.changes.iter().filter(|_| self.is_dry_run) {
+            self.print_change(&format!("would {}", change.description), change)?;
         }
         for Remark { what, reason } in &last.left {
             self.print_line(&format!("not changed: {what}: {reason}"))?;
@@ -101,6 +126,35 @@ impl Report {
         for Remark { what, reason } in &last.problems {
             self.print_line(&format!("! {what}: {reason}"))?;
         }
+        Ok(())
+    }
+
+    /// Prints the result of `--check`, and exits with [`EXIT_DRIFT`] unless it is empty.
+    pub(super) fn finish_check(self, plan: Plan, undeclared: Vec<Remark>) -> anyhow::Result<()> {
+        self.print_plan(&plan)?;
+        for Remark { what, reason } in &undeclared {
+            self.print_line(&format!("undeclared: {what}: {reason}"))?;
+        }
+        let found = plan.changes.len() + plan.left.len() + plan.problems.len() + undeclared.len();
+        self.print_line(&match found {
+            0 => "the store matches the file".to_owned(),
+            _ => format!(
+                "{} from the file. `apply --yes` makes the listed changes. Remove undeclared items, \
+                 declare them, or list them under `accept` in [check]",
+                count(found as u64, "difference")
+            ),
+        })?;
+        self.print_json(plan, Some(undeclared))?;
+        match found {
+            0 => Ok(()),
+            _ => std::process::exit(EXIT_DRIFT),
+        }
+    }
+
+    /// Prints the summary. `last` is the final plan, which lists the remaining differences from the
+    /// file.
+    pub(super) fn finish(mut self, last: Plan) -> anyhow::Result<()> {
+        self.print_plan(&last)?;
         // A failed change counts as done if the final plan no longer needs it. That happens when a
         // request was repeated after a lost response, or when another client made the same change.
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_));
@@ -126,9 +180,7 @@ impl Report {
                 false => "nothing else to do",
             })?;
         }
-        if self.is_json {
-            out(&format!("{}\n", serde_json::to_string(&self.view(last))?))?;
-        }
+        self.print_json(last, None)?;
         match failed {
             0 => Ok(()),
             1 => bail!("one item could not be applied: see above"),
@@ -136,30 +188,27 @@ impl Report {
         }
     }
 
-    fn view(self, last: Plan) -> View {
+    fn print_json(self, last: Plan, undeclared: Option<Vec<Remark>>) -> anyhow::Result<()> {
+        if !self.is_json {
+            return Ok(());
+        }
         let tried = self.changes.into_iter().map(|(change, outcome)| {
             let (state, reason) = match outcome {
                 Outcome::Done => ("done", None),
                 Outcome::TooEarly(reason) => ("too-early", Some(reason)),
                 Outcome::Failed(reason) | Outcome::Unavailable(reason) => ("failed", Some(reason)),
             };
-            ChangeView {
-                what: change.description,
-                state,
-                reason,
-            }
+            ChangeView::new(change, state, reason)
         });
         let planned = last.changes.into_iter().filter(|_| self.is_dry_run);
-        let planned = planned.map(|change| ChangeView {
-            what: change.description + &change.follow_up,
-            state: "planned",
-            reason: None,
-        });
-        View {
+        let planned = planned.map(|change| ChangeView::new(change, "planned", None));
+        let view = View {
             dry_run: self.is_dry_run,
             changes: tried.chain(planned).collect(),
             left: last.left,
             problems: last.problems,
-        }
+            undeclared,
+        };
+        out(&format!("{}\n", serde_json::to_string(&view)?))
     }
 }

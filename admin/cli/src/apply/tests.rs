@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::file::ClusterFile;
-use super::plan::{Change, Cluster, Plan, PlanOptions, notes, plan};
+use super::plan::{Change, Cluster, Plan, PlanOptions, notes, plan, preview};
 
 const FILE: &str = r#"
 [[node]]
@@ -85,10 +85,7 @@ impl FakeCluster {
         self.0.zones_are_fresh = false;
         loop {
             let last = plan(&file, &self.0, options);
-            let next = last
-                .changes
-                .iter()
-                .find(|it| !done.contains(&it.description));
+            let next = last.changes.iter().find(|it| !done.contains(&summary(it)));
             let Some(next) = next.filter(|_| done.len() < cut) else {
                 if done.len() < cut {
                     self.note(&file);
@@ -97,7 +94,7 @@ impl FakeCluster {
             };
             self.make(next);
             self.0.zones_are_fresh |= next.request.path == "/admin/v1/nodes";
-            done.push(next.description.clone());
+            done.push(summary(next));
         }
     }
 
@@ -237,6 +234,19 @@ impl FakeCluster {
     }
 }
 
+/// Returns a change's description and its settings before and after, on one line.
+fn summary(change: &Change) -> String {
+    let settings = change.differences.iter().map(|it| {
+        format!(
+            "; {} {} -> {}",
+            it.setting,
+            it.before.concat(),
+            it.after.concat()
+        )
+    });
+    change.description.clone() + &settings.collect::<String>()
+}
+
 fn body<T: DeserializeOwned>(change: &Change) -> T {
     serde_json::from_slice(&change.request.body).unwrap()
 }
@@ -292,16 +302,16 @@ fn a_new_cluster_becomes_what_the_file_says_and_a_second_run_changes_nothing() {
     assert_eq!(
         first.done,
         [
-            "add node n1 in zone a",
+            "add node n1 in zone a; drives none -> all its folders",
             "add node n2 at 10.0.0.2:9100 in zone b",
             "add drive /d/1 on node n1",
             "add drive /d/2 on node n1",
             "add drive /d/1 on node n2",
-            "change policy default: layout copies:2 instead of 4+2, protect zone instead of drive",
+            "change policy default; layout 4+2 -> copies:2; protect drive -> zone",
             "create policy video: layout 3+1",
             "create bucket films with policy video",
             "create bucket notes with policy default",
-            "set the quota of bucket films: 1073741824 bytes",
+            "set the quota of bucket films; quota no limit -> 1GiB",
         ]
     );
     assert!(first.last.changes.is_empty() && first.last.problems.is_empty());
@@ -313,6 +323,30 @@ fn a_new_cluster_becomes_what_the_file_says_and_a_second_run_changes_nothing() {
         notes(&file, &lab.0).is_empty(),
         "nor is anything noted again"
     );
+}
+
+#[test]
+fn a_dry_run_lists_the_changes_of_the_real_run() {
+    // A dry run knows the folders of a new node only if the file lists them.
+    let first = FILE.replace(
+        "zone = \"a\"",
+        "zone = \"a\"\ndrives = [\"/d/1\", \"/d/2\"]",
+    );
+    let moved = first
+        .replace("10.0.0.2", "10.0.0.3")
+        .replace("[\"/d/1\"]", "[\"/d/2\"]");
+    let shrunk = "[[node]]\nname = 'n2'\n[[policy]]\nname = 'default'\nlayout = 'copies:2'\n\
+                  [[bucket]]\nname = 'films'\npolicy = 'default'";
+    let mut lab = FakeCluster::new();
+    for (file, expected) in [(first.as_str(), 10), (&moved, 4), (shrunk, 4)] {
+        let planned = preview(&ClusterFile::parse(file).unwrap(), lab.0.clone(), PRUNE);
+        let planned = Vec::from_iter(planned.changes.iter().map(summary));
+        let mut done = lab.run(file, PRUNE).done;
+        assert_eq!(done.len(), expected, "{done:?}");
+        // The fake run plans again after each change, and the real one after each stage.
+        done.sort_by_key(|it| planned.iter().position(|planned| planned == it));
+        assert_eq!(planned, done);
+    }
 }
 
 #[test]
@@ -359,7 +393,7 @@ fn what_was_done_by_hand_stays_unless_it_is_overruled() {
             "policy default: protect was set by hand to node, but the file says zone",
             "policy video: it was deleted by hand",
             "bucket films: policy was set by hand to default, but the file says video",
-            "bucket films: quota was set by hand to 5 bytes, but the file says 1073741824 bytes",
+            "bucket films: quota was set by hand to 5 bytes, but the file says 1GiB",
             "bucket notes: it was deleted by hand",
         ]
         .map(|it| format!("{it} (override with --yes)"))
@@ -412,9 +446,9 @@ fn a_change_of_the_file_is_made_without_asking() {
         ran.done,
         [
             "change the address of node n2 from 10.0.0.2:9100 to 10.0.0.3:9100",
-            "change policy video: layout 4+1 instead of 3+1, protect node instead of drive",
-            "set the quota of bucket films: 2147483648 bytes",
-            "set the policy of bucket notes: video",
+            "change policy video; layout 3+1 -> 4+1; protect drive -> node",
+            "set the quota of bucket films; quota 1GiB -> 2GiB",
+            "set the policy of bucket notes; policy default -> video",
         ]
     );
     assert!(left(&ran).is_empty());
@@ -525,7 +559,7 @@ fn a_bucket_is_confined_as_the_file_says() {
     let confined = file(r#"regions = ["west", "east", "west"]"#);
     assert_eq!(
         lab.run(&confined, PLAIN).done[1..],
-        ["set the regions of bucket patients: east, west"]
+        ["set the regions of bucket patients; regions any region -> east, west"]
     );
     assert!(lab.run(&confined, PLAIN).done.is_empty());
     assert!(lab.run(&file(""), YES).done.is_empty());
@@ -555,14 +589,14 @@ fn drives_and_policies_get_their_classes_and_keep_those_set_by_hand() {
         [
             "add drive /d/1 on node n1 in class nvme",
             "add drive /d/2 on node n1 in class hdd",
-            "change policy default: drive_class hdd instead of default"
+            "change policy default; drive_class default -> hdd"
         ]
     );
     assert_eq!(
         lab.run(&file("smr"), PLAIN).done,
         [
             "change the class of drive /d/2 of node n1 from hdd to smr",
-            "change policy default: drive_class smr instead of hdd"
+            "change policy default; drive_class hdd -> smr"
         ]
     );
     lab.drive("n1-d1").class = "ssd".parse().unwrap();

@@ -178,6 +178,7 @@ impl AccountCommand {
             Self::Show { name } => return Task::Show(EntityKind::Account, name),
             Self::Create { name } => IamRequest::CreateAccount {
                 name,
+                id: None,
                 without_key: false,
             },
             Self::Rename { name, new_name } => IamRequest::RenameAccount { name, new_name },

@@ -20,9 +20,12 @@ impl Handler {
         &self,
         input: PutBucketNotificationConfigurationInput,
     ) -> Result<PolicyWarnings, S3Error> {
-        // Only buckets of the first account, which is the operator's, can use webhooks. Check this
-        // before the webhook names, so that other accounts can't discover which webhooks exist.
-        if let Some(rule) = input.configuration.rules().first() {
+        // Webhooks are the operator's, so the buckets of other accounts get rules only through the
+        // admin API. Check this before the webhook names, so that other accounts can't discover
+        // which webhooks exist.
+        if let Some(rule) = input.configuration.rules().first()
+            && !self.request.is_internal
+        {
             let bucket = self.bucket_context(&input.bucket).await?;
             if !bucket.access.owner.id.is_first() {
                 let reason =

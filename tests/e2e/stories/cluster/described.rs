@@ -44,14 +44,16 @@ fn apply(server: &Server, file: &str, options: &[&str]) -> Applied {
 pub(super) fn becomes_what_its_file_says(server: &mut Server) {
     let file = server.cluster().describe(REST);
     let file = file.to_str().expect("it is a text");
+    let planned = apply(server, file, &["--dry-run"]);
     let first = apply(server, file, &[]);
+    assert_eq!(planned, first);
     assert_eq!(
         first.changed,
         [
-            "change policy default: protect node instead of drive",
+            "change policy default",
             "create policy logs: layout copies:3",
             "create bucket audit with policy logs",
-            "set the quota of bucket audit: 1073741824 bytes",
+            "set the quota of bucket audit",
         ]
     );
     assert_eq!(apply(server, file, &[]), Applied::default());

@@ -41,12 +41,16 @@ fn an_export_changes_nothing_in_its_store_and_recreates_it_in_an_empty_one() {
     let file = save(&first, "export.toml", export.as_bytes());
     let again = first.admin_does(&["apply", &file, "--prune", "--yes"]);
     assert!(again.starts_with("nothing to do"), "{again}");
+    first.admin_does(&["apply", &file, "--check"]);
 
     // As an editor on Windows saves it, and as PowerShell's `>` does.
     let windows = format!("\u{feff}{}", export.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     second.admin_does(&["apply", &save(&second, "utf8.toml", windows.as_bytes())]);
-    assert_eq!(second.admin_does(&["export"]), export);
+    // An account that `apply` creates has no root key.
+    let (without_key, key) = export.split_once("\n[check]\n").unwrap();
+    assert!(key.starts_with("accept = [\"root key ") && !key.contains(','));
+    assert_eq!(second.admin_does(&["export"]), without_key);
     let again = second.admin_does(&["apply", &save(&second, "utf16.toml", &utf16)]);
     assert!(again.starts_with("nothing to do"), "{again}");
 

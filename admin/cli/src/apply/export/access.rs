@@ -19,7 +19,10 @@ impl Admin {
             let limits = self.fetch(api::GetAccountLimits::new(name)).await?;
             let (quota, rate_limit) = (quota(limits.quota), rate_limit(limits.rate_limit));
             if name != FIRST_NAME || quota.is_some() || rate_limit.is_some() {
-                let entry = Entry::named("account", name).with("quota", quota);
+                let id = (name != FIRST_NAME).then_some(account.id.as_str());
+                let entry = Entry::named("account", name)
+                    .with("id", id)
+                    .with("quota", quota);
                 file.push(entry.with("rate_limit", rate_limit));
             }
             self.export_account(name, file).await?;
@@ -118,7 +121,7 @@ fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
 
 /// Returns the policy's name. The ARN is not exported because it contains the account's id, which
 /// differs in another store.
-fn policy_name(arn: &str) -> &str {
+pub(in crate::apply) fn policy_name(arn: &str) -> &str {
     match builtin::find(arn) {
         Some(found) => found.short_name.unwrap_or(found.name),
         None => arn.rsplit('/').next().unwrap_or(arn),

@@ -10,12 +10,13 @@ use toml::Value;
 
 const HEADER: &str = "\
 # Written by `holdfast admin export`. Apply it with `holdfast admin apply FILE`.
-# Not included: access keys, webhooks, snapshots, locks of history windows, the base of a fork,
-# and bucket settings of the S3 API such as CORS and encryption.
+# Not included: access keys, tokens, snapshots, locks of history windows, the base of a fork,
+# and the replication rules, ACLs and public access blocks of buckets.
 ";
 
-/// The only section that is a single table.
+/// The sections that are single tables.
 pub(super) const GATEWAY: &str = "gateway";
+pub(super) const CHECK: &str = "check";
 
 /// The entries in the order in which they are printed.
 #[derive(Default)]
@@ -52,7 +53,7 @@ impl fmt::Display for Document {
         f.write_str(HEADER)?;
         for entry in &self.0 {
             match entry.section {
-                GATEWAY => writeln!(f, "\n[{GATEWAY}]")?,
+                section @ (GATEWAY | CHECK) => writeln!(f, "\n[{section}]")?,
                 section => writeln!(f, "\n[[{section}]]")?,
             }
             for (key, value) in &entry.fields {
@@ -122,7 +123,7 @@ pub(super) fn rate_limit(limit: RateLimitView) -> Option<Value> {
 }
 
 /// Formats a size exactly, because applying a rounded size would change the setting.
-pub(super) fn size(bytes: u64) -> Value {
+pub(in crate::apply) fn size(bytes: u64) -> Value {
     const UNITS: [(&str, u64); 8] = [
         ("TiB", 1 << 40),
         ("TB", 1_000_000_000_000),

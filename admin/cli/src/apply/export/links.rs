@@ -1,5 +1,5 @@
-//! The `[[link]]` entries of an export, without their secrets. A *link* is another S3 service,
-//! registered with its address and a key.
+//! The `[[link]]` and `[[webhook]]` entries of an export, without their secrets. A *link* is another
+//! S3 service, registered with its address and a key.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView};
@@ -16,6 +16,26 @@ impl Admin {
         };
         for link in view.links {
             file.push(entry(link)?);
+        }
+        Ok(())
+    }
+
+    /// Exports the webhooks. If the access key may not list them, only warns.
+    pub(super) async fn export_webhooks(&self, file: &mut Document) -> anyhow::Result<()> {
+        let Some(view) = self.fetch_if_allowed(api::ListWebhooks).await? else {
+            eprintln!(
+                "warning: the export has no webhooks, because this key lacks admin:ListWebhooks"
+            );
+            return Ok(());
+        };
+        for webhook in view.webhooks {
+            let comment = "To create this webhook in another store, add token_file.";
+            let entry = Entry::named("webhook", &webhook.name)
+                .with("url", Some(webhook.url))
+                .with("allow_private", webhook.allow_private.then_some(true))
+                .with("allow_loopback", webhook.allow_loopback.then_some(true))
+                .with("allow_link_local", webhook.allow_link_local.then_some(true));
+            file.push(entry.with_comment(webhook.has_token.then_some(comment)));
         }
         Ok(())
     }

@@ -8,7 +8,9 @@ use anyhow::{Context as _, anyhow};
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_identity::arn::provider_name;
-use holdfast_identity::{AccessPolicy, Impact, PolicyKind, StoreFacts, builtin, policy_json};
+use holdfast_identity::{
+    AccessPolicy, AccountId, Impact, PolicyKind, StoreFacts, builtin, policy_json,
+};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -25,10 +27,17 @@ const PROVIDER: &str = "oidc-provider";
 #[serde(deny_unknown_fields)]
 pub(in crate::apply) struct AccountEntry {
     pub(in crate::apply) name: Spanned<String>,
+    id: Option<AccountId>,
     #[serde(default, deserialize_with = "super::values::quota")]
     pub(in crate::apply) quota: Option<QuotaView>,
     #[serde(default, deserialize_with = "super::values::rate_limit")]
     pub(in crate::apply) rate_limit: Option<RateLimitView>,
+}
+
+impl AccountEntry {
+    pub(in crate::apply) fn id(&self) -> Option<String> {
+        self.id.map(String::from)
+    }
 }
 
 /// `[[user]]` or `[[group]]`. A given list replaces the current list, and an omitted list is left
@@ -122,6 +131,13 @@ impl ClusterFile {
                 continue;
             };
             return Err(invalid_at(text, spanned, reason));
+        }
+        let mut ids = BTreeSet::new();
+        for account in &self.account {
+            if let Some(id) = account.id().filter(|it| !ids.insert(it.clone())) {
+                let reason = format!("the id {id} is given to two accounts");
+                return Err(invalid_at(text, &account.name, reason));
+            }
         }
         match self
             .group

@@ -53,6 +53,7 @@ pub(super) fn quota(owner: &str, now: &QuotaView, wanted: Option<QuotaView>) -> 
         now: quota_text(now),
         wanted: wanted.as_ref().map(quota_text),
         default_value: Some(quota_text(&QuotaView::default())),
+        words: None,
     }
 }
 
@@ -67,6 +68,7 @@ pub(super) fn rate_limit(
         now: rate_limit_text(now),
         wanted: wanted.as_ref().map(rate_limit_text),
         default_value: Some(rate_limit_text(&RateLimitView::default())),
+        words: None,
     }
 }
 

@@ -22,8 +22,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 during: Some(during),
             };
             let request = api::SetBandwidthLimit::new(from, to).with(&limit);
-            let description = format!("set the {what}: {}", setting.wanted());
-            plan.add_change(Stage::Policy, description, request);
+            plan.add_change(Stage::Policy, format!("set the {what}"), request)
+                .showing([setting.difference()]);
         }
     }
     if options.prune {
@@ -75,6 +75,7 @@ fn setting(entry: &BandwidthEntry, cluster: &Cluster) -> Setting {
         now: found.map_or_else(|| NONE.to_owned(), |it| rate(it.bytes_per_second)),
         wanted: Some(rate(entry.bytes_per_second)),
         default_value: Some(NONE.to_owned()),
+        words: None,
     }
 }
 

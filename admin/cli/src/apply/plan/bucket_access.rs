@@ -8,31 +8,19 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, digest};
+use super::{Cluster, Difference, Notes, Plan, PlanOptions, Setting, Stage, digest};
 use crate::apply::file::{BucketEntry, ClusterFile};
+use crate::buckets::words;
 
 const NONE: &str = "none";
 
-/// Plans the access settings. It must run after the buckets are planned, because it skips a bucket
-/// that has a problem or will not be created.
+/// Plans the access settings. It must run after the buckets are planned: see [`Plan::existing`].
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
-    for entry in &file.bucket {
-        let (name, new) = (entry.name(), BucketAccessView::default());
-        let what = format!("bucket {name}");
-        // Skip a bucket with a problem, because it may belong to another account.
-        if plan.has_problem(&what) {
-            continue;
-        }
-        let is_not_created = plan.left.iter().any(|it| it.what == what);
-        let now = match cluster.access.get(name) {
-            Some(now) => now,
-            None if is_not_created => continue,
-            None => &new,
-        };
-        let settings = settings(entry, now);
-        let (mut request, mut description) = (BucketAccessRequest::default(), Vec::new());
-        for setting in plan.changing(&what, &settings, cluster, options) {
-            description.push(format!("{} = {}", setting.name(), setting.wanted()));
+    for (entry, now) in plan.existing(file, &cluster.access) {
+        let (what, settings) = (format!("bucket {}", entry.name()), settings(entry, now));
+        let changing = plan.changing(&what, &settings, cluster, options);
+        let mut request = BucketAccessRequest::default();
+        for setting in &changing {
             if setting.name() == "public" {
                 request.unpublish_all = true;
                 request.publish = entry.public.iter().flatten().cloned().collect();
@@ -40,10 +28,14 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 request.policy.clone_from(&entry.access_policy);
             }
         }
-        if !description.is_empty() {
-            let description = format!("set the access to {what}: {}", description.join(", "));
-            let request = api::ChangeBucketAccess::new(name).with(&request);
-            plan.add_change(Stage::BucketAccess, description, request);
+        if !changing.is_empty() {
+            let request = api::ChangeBucketAccess::new(entry.name()).with(&request);
+            plan.add_change(
+                Stage::BucketAccess,
+                format!("set the access to {what}"),
+                request,
+            )
+            .showing(changing.iter().map(|it| it.difference()));
         }
     }
 }
@@ -58,29 +50,35 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 }
 
 fn settings(entry: &BucketEntry, now: &BucketAccessView) -> Vec<Setting> {
-    let setting = |name: &str, now: String, wanted: String, default_value: &str| Setting {
-        note: format!("bucket/{}/{name}", entry.name()),
-        now,
-        wanted: Some(wanted),
-        default_value: Some(default_value.to_owned()),
-    };
+    let note = |name: &str| format!("bucket/{}/{name}", entry.name());
     let public = entry.public.as_ref().map(|wanted| {
         let blocked = if now.blocked { " but blocked" } else { "" };
         let wanted: Vec<String> = wanted.iter().cloned().collect();
-        setting(
-            "public",
-            prefixes(&now.published) + blocked,
-            prefixes(&wanted),
-            "false",
-        )
+        let before = words::published(&now.published, now.blocked);
+        Setting {
+            note: note("public"),
+            now: prefixes(&now.published) + blocked,
+            wanted: Some(prefixes(&wanted)),
+            default_value: Some(prefixes(&[])),
+            words: Some(Difference::new(
+                "public",
+                before,
+                words::published(&wanted, false),
+            )),
+        }
     });
     let policy = entry.access_policy.as_deref().map(|wanted| {
-        setting(
-            "access_policy",
-            document(now.policy.as_deref()),
-            document(Some(wanted)),
-            NONE,
-        )
+        let (before, after) = (
+            words::policy(now.policy.as_deref()),
+            words::policy(Some(wanted)),
+        );
+        Setting {
+            note: note("access_policy"),
+            now: document(now.policy.as_deref()),
+            wanted: Some(document(Some(wanted))),
+            default_value: Some(NONE.to_owned()),
+            words: Some(Difference::new("access_policy", before, after)),
+        }
     });
     public.into_iter().chain(policy).collect()
 }

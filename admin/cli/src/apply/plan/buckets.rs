@@ -1,12 +1,11 @@
 //! Plans the changes that make buckets match a cluster file: creation, regions, storage policy,
-//! limits, on/off settings and read mode. It also checks each bucket's owner. A bucket is never
+//! limits, on/off settings, read mode and [`configuration`]. It also checks each bucket's owner. A bucket is never
 //! deleted.
 //!
 //! A *note* is the server's record of the value that `apply` last set, such as
 //! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::buckets::quotas::QuotaView;
-use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::buckets::read_modes::ReadModeView;
 use holdfast_admin_api::buckets::switches::SWITCHES;
 use holdfast_admin_api::buckets::{BucketChange, BucketView};
@@ -16,15 +15,19 @@ use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::FIRST_NAME;
 use holdfast_model::read_mode::ReadMode;
 
-use super::account_limits::{self, rate_limit_text};
-use super::{Change, Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
-use crate::apply::file::{BucketEntry, ClusterFile};
+use super::{
+    Cluster, Effect, Notes, Plan, PlanOptions, Setting, Stage, account_limits, configuration,
+    webhooks,
+};
+use crate::apply::file::{AccountEntry, BucketEntry, ClusterFile};
+use crate::buckets::words::on_off;
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bucket {
         let name = entry.name();
         let found = cluster.buckets.iter().find(|it| it.name == name);
         let obstacle = missing_policy(file, entry, cluster, plan);
+        let obstacle = obstacle.or_else(|| missing_webhook(file, entry, cluster));
         if let Some(reason) = obstacle.or_else(|| wrong_owner(file, entry, found, cluster)) {
             plan.add_problem(format!("bucket {name}"), reason);
             continue;
@@ -61,6 +64,15 @@ fn missing_policy(
         .then(|| format!("it needs policy {policy}, which can't be created yet"))
 }
 
+fn missing_webhook(file: &ClusterFile, entry: &BucketEntry, cluster: &Cluster) -> Option<String> {
+    let mut names = entry.events.iter().flatten().map(|it| &it.webhook);
+    let name =
+        names.find(|it| webhooks::find(cluster, it).is_none() && !webhooks::is_named(file, it))?;
+    Some(format!(
+        "there is no webhook `{name}` in the store or in the file"
+    ))
+}
+
 /// Returns a reason if the bucket's account is unknown or is not its actual owner. The file's
 /// settings must not be applied to another account's bucket of the same name.
 fn wrong_owner(
@@ -70,12 +82,11 @@ fn wrong_owner(
     cluster: &Cluster,
 ) -> Option<String> {
     let wanted = entry.account.as_ref()?;
-    let is_wanted = |name: &str| name.eq_ignore_ascii_case(wanted);
-    let account = cluster
-        .accounts
-        .iter()
-        .find(|it| it.id == *wanted || is_wanted(&it.name));
-    if account.is_none() && !file.account.iter().any(|it| is_wanted(it.name.get_ref())) {
+    let account = cluster.account(wanted);
+    let is_wanted = |it: &AccountEntry| {
+        it.name.get_ref().eq_ignore_ascii_case(wanted) || it.id().as_ref() == Some(wanted)
+    };
+    if account.is_none() && !file.account.iter().any(is_wanted) {
         return Some(format!(
             "there is no account `{wanted}` in the store or in the file"
         ));
@@ -114,34 +125,13 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
         policy: Some(policy.to_owned()),
         account: entry.account.clone(),
     };
-    // These are set once the bucket exists.
-    let regions = regions_of(entry).filter(|it| !it.is_empty());
-    let quota = entry.quota.filter(|it| *it != QuotaView::default());
-    let rate_limit = entry
-        .rate_limit
-        .filter(|it| *it != RateLimitView::default());
-    let later = [
-        regions.map(|it| format!(", confined to {}", regions_text(&it))),
-        quota.map(|it| format!(", a quota of {}", quota_text(&it))),
-        rate_limit.map(|it| format!(", a rate limit of {}", rate_limit_text(&it))),
-        entry
-            .read_mode
-            .as_ref()
-            .map(|it| format!(", read mode {it}")),
-    ];
-    let switches = SWITCHES
-        .iter()
-        .filter(|it| entry.switch(it) == Some(!it.default))
-        .map(|it| format!(", {}", it.text.in_plan));
     let account = entry.account.as_ref().map(|it| format!(" in account {it}"));
     let description = format!(
         "create bucket {name}{} with policy {policy}",
         account.unwrap_or_default()
     );
-    plan.changes.push(Change {
-        follow_up: later.into_iter().flatten().chain(switches).collect(),
-        ..change(Stage::Bucket, description, api::CreateBucket.with(&body))
-    });
+    plan.add_change(Stage::Bucket, description, api::CreateBucket.with(&body))
+        .causing(Effect::Bucket(name.to_owned()));
 }
 
 /// Returns the bucket's settings that are each changed by a request of their own, together with the
@@ -157,6 +147,7 @@ fn settings(
         now: now.to_owned(),
         wanted: wanted.map(str::to_owned),
         default_value: Some(default.to_owned()),
+        words: None,
     };
     let mut settings = Vec::new();
 
@@ -199,15 +190,19 @@ fn settings(
             api::SetBucketRateLimit::new(name).with(&wanted).untyped(),
         ));
     }
-    let state = |is_on| if is_on { "on" } else { "off" };
     // The plan lists the switches in the reverse of their order in the table and in an export.
     for switch in SWITCHES.iter().rev() {
         if let Some(wanted) = entry.switch(switch) {
-            let now = state(bucket.switches.is_on(switch));
-            settings.push((
-                setting(switch.name, now, Some(state(wanted)), state(switch.default)),
-                (switch.request)(name, wanted).untyped(),
-            ));
+            let now = on_off(bucket.switches.is_on(switch));
+            let mut setting = setting(
+                switch.name,
+                now,
+                Some(on_off(wanted)),
+                on_off(switch.default),
+            );
+            let loss = switch.text.deleted_when_off.filter(|_| !wanted);
+            setting.words = Some(setting.difference().deleting(loss));
+            settings.push((setting, (switch.request)(name, wanted).untyped()));
         }
     }
     if let Some((now, mode)) = cluster.read_modes.get(name).zip(entry.read_mode.clone()) {
@@ -222,6 +217,9 @@ fn settings(
                 .with(&ReadModeView { mode })
                 .untyped(),
         ));
+    }
+    if let Some(now) = cluster.configurations.get(name) {
+        settings.extend(configuration::settings(entry, now));
     }
     settings
 }

@@ -14,9 +14,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         return;
     };
     if plan.needs_change("gateways", &setting, cluster, options) {
-        let description = format!("set minio_compat of all gateways: {}", wanted.minio_compat);
+        let description = "set minio_compat of all gateways".to_owned();
         let request = api::SetGatewaySettings.with(wanted);
-        plan.add_change(Stage::Policy, description, request);
+        plan.add_change(Stage::Policy, description, request)
+            .showing([setting.difference()]);
     }
 }
 
@@ -32,5 +33,6 @@ fn setting(file: &ClusterFile, cluster: &Cluster) -> Option<Setting> {
         now: cluster.gateway?.minio_compat.to_string(),
         wanted: Some(file.gateway?.minio_compat.to_string()),
         default_value: Some(false.to_string()),
+        words: None,
     })
 }

@@ -12,7 +12,7 @@
 use holdfast_admin_api::snapshots::history::HistorySettingsView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
+use super::{Cluster, Difference, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::{BucketEntry, ClusterFile};
 use crate::snapshots::settings::{exact, losses, replace, schedule};
 
@@ -78,21 +78,10 @@ fn off() -> String {
     "off".to_owned()
 }
 
-/// Plans the history settings. It must run after the buckets are planned, because it skips a bucket
-/// that has a problem or will not be created.
+/// Plans the history settings. It must run after the buckets are planned: see [`Plan::existing`].
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
-    for entry in file.bucket.iter().filter(|it| it.has_history()) {
-        let what = format!("bucket {}", entry.name());
-        // Skip a bucket with a problem, because it may belong to another account.
-        if plan.has_problem(&what) {
-            continue;
-        }
-        match cluster.histories.get(entry.name()) {
-            Some(now) => update(entry, now, cluster, options, plan),
-            // The bucket was deleted by hand.
-            None if plan.left.iter().any(|it| it.what == what) => {}
-            None => update(entry, &BucketHistory::default(), cluster, options, plan),
-        }
+    for (entry, now) in plan.existing(file, &cluster.histories) {
+        update(entry, now, cluster, options, plan);
     }
 }
 
@@ -106,31 +95,28 @@ fn update(
     let what = format!("the history of bucket {}", entry.name());
     let (settings, wanted) = (settings(entry, &now.settings), entry.history(&now.settings));
     let changing = plan.changing(&what, &settings, cluster, options);
-    let (mut new, mut description) = (now.settings.clone(), Vec::new());
+    let (mut new, mut differences) = (now.settings.clone(), Vec::new());
     for key in KEYS
         .iter()
         .filter(|key| changing.iter().any(|it| it.name() == key.name))
     {
         let mut next = new.clone();
         (key.copy)(&mut next, &wanted);
-        let assignment = format!("{} = {}", key.name, (key.text)(&next));
-        match losses(&new, &next, &now.snapshots).join("; ") {
-            lost if lost.is_empty() => description.push(assignment),
-            lost if options.override_manual => description.push(format!("{assignment} ({lost})")),
-            lost => {
-                plan.add_problem(
-                    what.clone(),
-                    format!("with {assignment}, {lost} (confirm with --yes)"),
-                );
-                continue;
-            }
+        let (before, after) = ((key.text)(&new), (key.text)(&next));
+        let lost = losses(&new, &next, &now.snapshots);
+        if !lost.is_empty() && !options.override_manual {
+            let (name, lost) = (key.name, lost.join("; "));
+            let reason = format!("with {name} = {after}, {lost} (confirm with --yes)");
+            plan.add_problem(what.clone(), reason);
+            continue;
         }
+        differences.push(Difference::of_values(key.name, &before, &after).deleting(lost));
         new = next;
     }
-    if !description.is_empty() {
-        let description = format!("set {what}: {}", description.join(", "));
+    if !differences.is_empty() {
         let request = replace(entry.name(), &now.settings, &new);
-        plan.add_change(Stage::BucketSetting, description, request);
+        plan.add_change(Stage::BucketSetting, format!("set {what}"), request)
+            .showing(differences);
     }
 }
 
@@ -153,6 +139,7 @@ fn settings(entry: &BucketEntry, now: &HistorySettingsView) -> Vec<Setting> {
         now: (key.text)(now),
         wanted: Some((key.text)(&wanted)),
         default_value: Some((key.text)(&default_value)),
+        words: None,
     };
     let given = KEYS.iter().filter(|key| (key.is_given)(entry));
     given.map(setting).collect()

@@ -9,6 +9,7 @@
 //! record of the value that `apply` last set, such as `bucket/films/policy`. It lets `apply` detect
 //! manual changes.
 
+mod differences;
 mod removed;
 mod roles;
 
@@ -21,7 +22,7 @@ use holdfast_admin_api::iam::entities::EntityView;
 use holdfast_identity::arn::provider_name;
 use holdfast_identity::builtin;
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
+use super::{Cluster, Effect, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
 use crate::apply::file::{ClusterFile, HolderEntry};
 
 pub(super) const PRESENT: &str = "present";
@@ -67,7 +68,9 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             let call = api::ChangeIam::new()
                 .account(entry.account.as_ref())
                 .with(request);
-            change(stage, format!("{request}{in_account}"), call)
+            let mut change = change(stage, format!("{request}{in_account}"), call);
+            change.showing(differences::of(request, cluster.entity(&entry.note)));
+            change
         };
         let what = describe(&entry.note);
         if cluster.entity(&entry.note).is_none() {
@@ -75,13 +78,12 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 plan.keep_manual_change(what, "it was deleted by hand");
                 continue;
             }
-            let is_account = matches!(entry.create, IamRequest::CreateAccount { .. });
-            let stage = if is_account {
-                Stage::Account
-            } else {
-                Stage::Identity
-            };
-            plan.changes.push(planned(stage, &entry.create));
+            let create = plan
+                .changes
+                .push_mut(planned(Stage::Identity, &entry.create));
+            if let IamRequest::CreateAccount { name, .. } = &entry.create {
+                create.causing(Effect::Account(name.clone())).stage = Stage::Account;
+            }
         }
         for (setting, request) in &entry.settings {
             let Some(request) = request.as_ref().filter(|_| !setting.matches_file()) else {
@@ -102,6 +104,27 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         }
     }
     removed::plan(file, cluster, options, plan);
+}
+
+/// Cancels all changes if an account's id in the file is not its id in the store. The file's
+/// policies would then grant rights to another account than their author meant.
+pub(super) fn check_account_ids(file: &ClusterFile, cluster: &Cluster, plan: &mut Plan) {
+    let entities = cluster.iam.iter().flatten();
+    let accounts = entities.filter(|it| it.0.starts_with("iam//account/"));
+    for (_, account) in accounts {
+        for (entry, id) in file.account.iter().filter_map(|it| Some((it, it.id()?))) {
+            let name = entry.name.get_ref();
+            if (account.id == id) != account.name.eq_ignore_ascii_case(name) {
+                let reason = format!(
+                    "the file gives it the id {id}, but account {} has the id {}, and an id can't be \
+                     changed. Nothing is applied until you correct `id` and the policies that name it",
+                    account.name, account.id
+                );
+                plan.add_problem(format!("account {name}"), reason);
+                plan.changes.clear();
+            }
+        }
+    }
 }
 
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
@@ -136,6 +159,7 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<DesiredEntity> {
             account: None,
             create: IamRequest::CreateAccount {
                 name,
+                id: entry.id(),
                 without_key: true,
             },
             settings: Vec::new(),
@@ -151,6 +175,7 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<DesiredEntity> {
                 now: digest(stored),
                 wanted: Some(digest(&document)),
                 default_value: None,
+                words: None,
             };
             let (policy, document) = (name.clone(), document.clone());
             (setting, Some(IamRequest::UpdatePolicy { policy, document }))
@@ -319,6 +344,7 @@ pub(super) fn compare(
             now: now.unwrap_or_else(|| ABSENT.to_owned()),
             wanted: Some(wanted.unwrap_or_else(|| ABSENT.to_owned())),
             default_value: Some(ABSENT.to_owned()),
+            words: None,
         };
         (setting, add.or(remove))
     };

@@ -9,7 +9,7 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::changes::{IamRequest, ImportedKey};
 
 use super::iam::{ABSENT, Item, PRESENT, compare, note_name};
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
+use super::{Cluster, Effect, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::{ClusterFile, HolderEntry, KeyEntry};
 
 /// IAM's limit on access keys per user.
@@ -32,6 +32,9 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 );
                 plan.add_problem(what.clone(), reason);
             }
+            if cluster.unusable_keys.contains(id) {
+                plan.leave(what.clone(), format!("key {id} is disabled or has expired"));
+            }
         }
         let (mut added, mut removed) = (Vec::new(), Vec::new());
         for (setting, request) in settings(user, cluster) {
@@ -41,8 +44,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                     let reason = format!("they were changed by hand, and the file would {request}");
                     plan.keep_manual_change(what.clone(), &reason);
                 }
-                Some(request) if setting.wanted() == ABSENT => removed.push(request),
-                Some(request) => added.push(request),
+                Some(request) if setting.wanted() == ABSENT => removed.push((setting, request)),
+                Some(request) => added.push((setting, request)),
             }
         }
         // Keep the user's last old key until the user has one of the file's keys, so that the user
@@ -59,9 +62,15 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             added.truncate(free_slots.max(1));
             (Stage::Key, added)
         };
-        for request in requests {
+        for (setting, request) in requests {
+            // A key's id may contain a slash, so it is not the last part of the note name.
+            let access_key = setting.note[key_prefix(&note).len()..].to_owned();
             let call = api::ChangeIam::new().account(user.account.as_ref());
-            plan.add_change(stage, request.to_string(), call.with(&request));
+            plan.add_change(stage, request.to_string(), call.with(&request))
+                .causing(Effect::Key {
+                    user: note.clone(),
+                    access_key,
+                });
         }
     }
 }
@@ -77,6 +86,10 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 
 pub(in crate::apply) fn user_note_name(user: &HolderEntry) -> String {
     note_name("user", user.account.as_deref(), user.name.get_ref())
+}
+
+fn key_prefix(user_note: &str) -> String {
+    format!("{user_note}/key/")
 }
 
 fn settings(user: &HolderEntry, cluster: &Cluster) -> Vec<(Setting, Option<IamRequest>)> {
@@ -106,7 +119,7 @@ fn settings(user: &HolderEntry, cluster: &Cluster) -> Vec<(Setting, Option<IamRe
     let found = cluster.keys.get(&note).into_iter().flatten().map(delete);
     let wanted = user.keys.iter().flatten().map(import);
     compare(
-        &format!("{note}/key/"),
+        &key_prefix(&note),
         found.collect(),
         wanted.collect(),
         cluster,

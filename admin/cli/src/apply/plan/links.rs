@@ -7,7 +7,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::links::registry::{LinkFields, LinkView};
 
-use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, digest};
+use super::{Cluster, Difference, Notes, Plan, PlanOptions, Setting, Stage, digest};
 use crate::apply::file::{ClusterFile, LinkEntry};
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
@@ -25,7 +25,9 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 plan.add_problem(what, "a new link needs `access_key`");
             } else {
                 let request = api::AddLink::new(name).with(&fields);
-                plan.add_change(Stage::Link, format!("add {what}"), request);
+                let url = fields.url.as_deref().unwrap_or_default();
+                plan.add_change(Stage::Link, format!("add {what}"), request)
+                    .showing([Difference::of_values("url", "none", url)]);
             }
             continue;
         };
@@ -40,7 +42,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
         } else if !names.is_empty() {
             let description = format!("update {what}: {}", names.join(", "));
             let request = api::UpdateLink::new(name).with(&select_fields(fields, &names));
-            plan.add_change(Stage::Link, description, request);
+            plan.add_change(Stage::Link, description, request)
+                .showing(changing.iter().map(|it| it.difference()));
         }
     }
     if options.prune {
@@ -118,6 +121,7 @@ fn settings(entry: &LinkEntry, link: &LinkView) -> Vec<Setting> {
         now,
         wanted,
         default_value: None,
+        words: None,
     };
     values.into_iter().map(setting).collect()
 }

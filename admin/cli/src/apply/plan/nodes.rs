@@ -11,7 +11,9 @@ use holdfast_admin_api::storage::drives::{AddDrive, DriveView, SetDriveClass};
 use holdfast_admin_api::storage::nodes::{AddNode, NodeView};
 use holdfast_types::{DriveClass, DriveState};
 
-use super::{Change, Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, regions};
+use super::{
+    Change, Cluster, Difference, Effect, Notes, Plan, PlanOptions, Setting, Stage, regions,
+};
 use crate::apply::file::{ClusterFile, NodeEntry};
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
@@ -25,7 +27,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             }
             (_, Some(region)) => regions::check_remote(file, entry, region, cluster, plan),
             (Some(node), None) => update_node(entry, node, cluster, options, plan),
-            (None, None) => plan.changes.push(add_node(entry)),
+            (None, None) => add_node(entry, plan),
         }
     }
     // A file without nodes does not manage them, so no node is pruned.
@@ -75,6 +77,7 @@ fn address(entry: &NodeEntry, node: &NodeView) -> Setting {
         now: node.address.clone().unwrap_or_default(),
         wanted: entry.address.clone(),
         default_value: None,
+        words: None,
     }
 }
 
@@ -94,6 +97,7 @@ fn classes<'a>(
             now: drive.class.to_string(),
             wanted: Some(class.to_string()),
             default_value: Some(DriveClass::DEFAULT.to_string()),
+            words: None,
         };
         Some((drive, class, setting))
     })
@@ -118,26 +122,27 @@ fn set_classes(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan:
     }
 }
 
-fn add_node(entry: &NodeEntry) -> Change {
+fn add_node(entry: &NodeEntry, plan: &mut Plan) {
     let name = entry.name();
-    let drives = match &entry.drives {
-        None => "all its folders".to_owned(),
-        Some(drives) if drives.is_empty() => "none of its folders".to_owned(),
-        Some(drives) => drives.join(", "),
-    };
     let address = entry.address.as_ref();
     let at_address = address.map_or_else(String::new, |address| format!(" at {address}"));
     let zone = entry.zone.as_ref();
     let zone = zone.map_or_else(String::new, |zone| format!(" in zone {zone}"));
-    Change {
-        follow_up: format!(", with {drives} as drives"),
-        ..register_node(name, address, format!("add node {name}{at_address}{zone}"))
-    }
+    let description = format!("add node {name}{at_address}{zone}");
+    // A dry run can't list these drives, because only the node knows its folders.
+    let drives = Difference::of_values("drives", "none", "all its folders");
+    register_node(name, address, description, plan)
+        .showing(entry.drives.is_none().then_some(drives));
 }
 
-/// Builds the request that adds a node. Repeating it is harmless: the server queries the node's
+/// Plans the request that adds a node. Repeating it is harmless: the server queries the node's
 /// identity again and stores it.
-fn register_node(node: &str, address: Option<&String>, description: String) -> Change {
+fn register_node<'p>(
+    node: &str,
+    address: Option<&String>,
+    description: String,
+    plan: &'p mut Plan,
+) -> &'p mut Change {
     let body = AddNode {
         name: node.to_owned(),
         address: address.cloned(),
@@ -146,7 +151,8 @@ fn register_node(node: &str, address: Option<&String>, description: String) -> C
         moved: false,
         class: None,
     };
-    change(Stage::Node, description, api::AddNode.with(&body))
+    plan.add_change(Stage::Node, description, api::AddNode.with(&body))
+        .causing(Effect::Node(node.to_owned()))
 }
 
 fn update_node(
@@ -162,8 +168,7 @@ fn update_node(
     if let [address] = plan.changing(&what, &address, cluster, options)[..] {
         let (now, wanted) = (&address.now, address.wanted());
         let description = format!("change the address of node {name} from {now} to {wanted}");
-        plan.changes
-            .push(register_node(name, entry.address.as_ref(), description));
+        register_node(name, entry.address.as_ref(), description, plan);
         return;
     }
     if let Some(zone) = entry.zone.as_ref().filter(|zone| **zone != node.zone) {
@@ -178,8 +183,7 @@ fn update_node(
             let description = format!(
                 "refresh the zone of node {name}: it was {stored_zone}, and the file says {zone}"
             );
-            plan.changes
-                .push(register_node(name, node.address.as_ref(), description));
+            register_node(name, node.address.as_ref(), description, plan);
         }
         return;
     }
@@ -289,14 +293,15 @@ fn prune_node(node: &NodeView, cluster: &Cluster, options: PlanOptions, plan: &m
         plan.keep_manual_change(format!("node {name}"), "it was added by hand");
         return;
     }
-    let mut node_drives = cluster.drives.iter().filter(|it| it.node == *name);
-    if node_drives.all(is_draining) {
+    let node_drives = cluster.drives.iter().filter(|it| it.node == *name);
+    if node_drives.clone().all(is_draining) {
         let description = format!("remove node {name} once it is empty");
         let request = api::RemoveNode::new(name).request();
         plan.add_change(Stage::Prune, description, request);
     } else {
         let request = api::DrainNode::new(name).request();
-        plan.add_change(Stage::Prune, format!("drain node {name}"), request);
+        plan.add_change(Stage::Prune, format!("drain node {name}"), request)
+            .causing(Effect::Drain(node_drives.map(|it| it.id.clone()).collect()));
     }
 }
 
@@ -317,7 +322,8 @@ fn prune_drives(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan
             plan.add_change(Stage::Prune, description, request);
         } else {
             let request = api::DrainDrive::new(&drive.id).request();
-            plan.add_change(Stage::Prune, format!("drain {what}"), request);
+            plan.add_change(Stage::Prune, format!("drain {what}"), request)
+                .causing(Effect::Drain(vec![drive.id.clone()]));
         }
     }
 }

@@ -101,6 +101,7 @@ fn settings(entry: &PolicyEntry, policy: &PolicyView) -> Vec<Setting> {
         now: policy.drive_class.to_string(),
         wanted: entry.drive_class.as_ref().map(DriveClass::to_string),
         default_value: Some(DriveClass::DEFAULT.to_string()),
+        words: None,
     };
     layout
         .chain([class])
@@ -114,6 +115,7 @@ fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
         now,
         wanted,
         default_value: Some(default_value),
+        words: None,
     };
     let json = |filters: &[ObjectFilter]| serde_json::to_string(filters).expect("filters are JSON");
     let objective = |seconds: u64| match seconds {
@@ -161,6 +163,7 @@ fn layout_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 6] {
     let setting = |name: &str, now: String, wanted: Option<String>| Setting {
         note: format!("{}/{name}", note_name(&policy.name)),
         default_value: is_unchanged.then(|| now.clone()),
+        words: None,
         now,
         wanted,
     };
@@ -243,14 +246,10 @@ fn update(
         force: options.force,
         name: None,
     };
-    let description = changing.iter().map(|it| {
-        let (name, now, wanted) = (it.name(), &it.now, it.wanted());
-        format!("{name} {wanted} instead of {now}")
-    });
-    let description: Vec<String> = description.collect();
-    let description = format!("change {what}: {}", description.join(", "));
     let request = api::UpdateStoragePolicy::new(name).with(&body);
-    Some(change(Stage::Policy, description, request))
+    let mut change = change(Stage::Policy, format!("change {what}"), request);
+    change.showing(changing.iter().map(|it| it.difference()));
+    Some(change)
 }
 
 fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {

@@ -28,8 +28,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
                 percent: Some(percent),
             };
             let request = api::SetWorkerPace::new(name).with(&pace);
-            let description = format!("set the pace of {what}: {percent} %");
-            plan.add_change(Stage::Policy, description, request);
+            plan.add_change(Stage::Policy, format!("set the pace of {what}"), request)
+                .showing([setting.difference()]);
         }
     }
 }
@@ -51,5 +51,6 @@ fn setting(entry: &WorkerEntry, workers: &WorkersView) -> Option<Setting> {
         now: chosen.map_or_else(|| DEFAULT.to_owned(), u8::to_string),
         wanted: Some(entry.pace.to_string()),
         default_value: Some(DEFAULT.to_owned()),
+        words: None,
     })
 }

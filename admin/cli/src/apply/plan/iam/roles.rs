@@ -22,6 +22,7 @@ pub(super) fn role(entry: &RoleEntry, cluster: &Cluster) -> DesiredEntity {
                 now: now.unwrap_or_default(),
                 wanted,
                 default_value: None,
+                words: None,
             };
             role.settings.push((
                 setting,
@@ -90,6 +91,7 @@ pub(super) fn provider(entry: &ProviderEntry, cluster: &Cluster) -> DesiredEntit
         now: provider_digest(stored),
         wanted: Some(provider_digest(entry.settings())),
         default_value: None,
+        words: None,
     });
     DesiredEntity {
         note,
