@@ -113,6 +113,8 @@ pub(crate) enum Command {
     StorageNode(RoleArgs),
     /// Inspect and manage a running store.
     Admin(AdminArgs),
+    /// Show who changed or deleted a file, and restore it. Uses an S3 key.
+    History(holdfast_admin_cli::FilesArgs),
     /// Bring a prefix into a region's cache, wait until it is there, and release it. Uses an S3 key.
     Pin(holdfast_admin_cli::regions::pin::PinArgs),
     /// Benchmark an S3 endpoint and verify its responses.

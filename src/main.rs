@@ -54,6 +54,9 @@ fn main() -> ExitCode {
         Command::Worker(args) => cluster::worker(args),
         Command::StorageNode(args) => cluster::storage_node(args),
         Command::Admin(args) => admin::run(args),
+        Command::History(args) => Runtime::new()
+            .map_err(Into::into)
+            .and_then(|it| block_on(&it, args.run())),
         Command::Pin(args) => Runtime::new()
             .map_err(Into::into)
             .and_then(|it| block_on(&it, args.run())),

@@ -30,6 +30,7 @@ const FILES: &[(&str, &str)] = files![
     "access/roles.js",
     "access/users.js",
     "history/diff.js",
+    "history/files.js",
     "history/forks.js",
     "history/page.js",
     "history/past.js",

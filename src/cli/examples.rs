@@ -192,6 +192,19 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ],
     ),
     (
+        "holdfast history restore",
+        &[
+            (
+                "Bring back the deleted files of a folder",
+                "s3://films/raw/ --yes",
+            ),
+            (
+                "Put a file back to a point that `history show` listed",
+                "s3://films/raw/a.mov --to cut.7 --yes",
+            ),
+        ],
+    ),
+    (
         "holdfast admin metadata backup",
         &[(
             "Write a backup to a new file on the server's machine",

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_admin::maintenance::control::{Maintenance, load_worker_settings};
 use holdfast_admin::storage::drives::{DriveHost, DriveSet, RetireDrives};
+use holdfast_gateway::access::check_restored_key;
 use holdfast_links::workers::{ImportWorker, LinkWorker};
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::recovery::drill::DrillJournal;
@@ -310,7 +311,7 @@ fn start_cleanup(workers: &Workers, context: &WorkerContext<'_>, config: &Worker
     workers.start(MetadataMaintenance::index_placements(metadata.clone()));
     workers.start(MetadataMaintenance::review_fallbacks(metadata.clone()));
     workers.start(HistoryCuts::new(metadata.clone()));
-    workers.start(HistoryJobs::new(metadata.clone()));
+    workers.start(HistoryJobs::new(metadata.clone(), check_restored_key));
     workers.start(LogTrimmer::new(metadata.clone()));
     workers.start(Rewrapper::new(
         metadata.clone(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::snapshots::RestoreCheck;
 
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -68,13 +69,18 @@ impl Worker for HistoryCuts {
 /// no snapshot needs.
 pub struct HistoryJobs {
     metadata: Metadata,
+    check: RestoreCheck,
     steps: usize,
 }
 
 impl HistoryJobs {
-    /// The worker `history`.
-    pub const fn new(metadata: Metadata) -> Self {
-        Self { metadata, steps: 0 }
+    /// The worker `history`. `check` authorizes the keys of restores that S3 requests started.
+    pub const fn new(metadata: Metadata, check: RestoreCheck) -> Self {
+        Self {
+            metadata,
+            check,
+            steps: 0,
+        }
     }
 }
 
@@ -89,7 +95,7 @@ impl Worker for HistoryJobs {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let steps = self.metadata.maintain_history().await?;
+        let steps = self.metadata.maintain_history(self.check).await?;
         self.steps += steps;
         Ok(Progress::busy_if(steps > 0))
     }

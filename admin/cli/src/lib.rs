@@ -39,6 +39,7 @@ use serde::de::DeserializeOwned;
 
 use self::client::{ApiResponse, Client, Connection};
 use self::command::KeyCreateArgs;
+pub use self::snapshots::files::FilesArgs;
 
 /// A client that signs its requests to one server, and the chosen output format.
 pub struct Admin {

@@ -6,7 +6,7 @@
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::restores::{RestoreView, SkippedKeyView};
-use holdfast_metadata::model::{Bucket, Origin};
+use holdfast_metadata::model::Origin;
 use holdfast_metadata::snapshots::{Point, Restore, RestoreRequest};
 
 use super::find_bucket;
@@ -29,8 +29,9 @@ fn view(bucket: String, restore: Restore) -> RestoreView {
         bucket,
         point: restore.point,
         prefix: restore.prefix,
+        is_s3_request: restore.is_s3_request,
         keep_new: restore.keep_new,
-        undo_snapshot: restore.undo_snapshot.into(),
+        undo_snapshot: restore.undo_snapshot,
         state: restore.state,
         started_ms: restore.started_ms,
         ended_ms: restore.ended_ms,
@@ -54,46 +55,28 @@ async fn hide_denied_keys(mut view: RestoreView, mut filter: KeyFilter<'_>) -> R
 
 async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<RestoreView> {
     call.audit_body();
-    let bucket = find_bucket(catalog, &call.params.bucket).await?;
-    check_mirror(catalog, &bucket).await?;
-    let bucket = bucket.name;
+    let bucket = find_bucket(catalog, &call.params.bucket).await?.name;
     let (new, caller) = (call.body()?, call.caller()?);
     if new.prefix.len() > MAX_PREFIX_LEN {
         return Err(AdminError::invalid("a prefix is at most 1,024 bytes"));
     }
     let request = RestoreRequest {
         bucket: bucket.clone(),
-        point: Point::parse(&new.point)?,
+        point: Some(Point::parse(&new.point)?),
         prefix: new.prefix,
         keep_new: new.keep_new,
         old_access: new.old_access,
         origin: Origin {
             principal: Some(caller.identity.access_key_id.clone()),
+            author: Some(Origin::author_of(Some(&caller.identity))),
             ..Origin::default()
         },
+        requester: None,
     };
     let restore = catalog.metadata.start_restore(request).await?;
     let (point, prefix, undo) = (&restore.point, &restore.prefix, &restore.undo_snapshot);
     tracing::info!(bucket, point, prefix, %undo, "started a restore");
     Ok(view(bucket, restore))
-}
-
-/// Refuses to restore a bucket that *mirrors* (sends its changes back to the source of its import),
-/// while a region is down or objects are lost. The source may then have the only copy of an object,
-/// and the mirror would overwrite it.
-async fn check_mirror(catalog: &Catalog, bucket: &Bucket) -> Reply<()> {
-    let metadata = &catalog.metadata;
-    let routes = metadata.routes(Some(bucket.id)).await?;
-    if routes.iter().any(|it| it.plan.is_mirror())
-        && (!metadata.regions_down().await?.is_empty() || metadata.count_lost_versions().await? > 0)
-    {
-        return Err(AdminError::conflict(format!(
-            "a region is declared down or objects were lost with one, and the mirror of bucket {0} would replace their \
-             copies at the source: run `holdfast admin import stop {0}` first, and keep the source",
-            bucket.name
-        )));
-    }
-    Ok(())
 }
 
 async fn show(catalog: &Catalog, call: &Call<api::GetRestore>) -> Reply<RestoreView> {
@@ -115,7 +98,7 @@ async fn show(catalog: &Catalog, call: &Call<api::GetRestore>) -> Reply<RestoreV
 
 async fn cancel(catalog: &Catalog, call: &Call<api::CancelRestore>) -> Reply<RestoreView> {
     let bucket = find_bucket(catalog, &call.params.bucket).await?.name;
-    let restore = catalog.metadata.cancel_restore(&bucket).await?;
+    let restore = catalog.metadata.cancel_restore(&bucket, None).await?;
     tracing::info!(bucket, "cancelled a restore");
     hide_denied_keys(
         view(bucket, restore),

@@ -78,7 +78,7 @@ export async function pastFolderPage({ bucket, at, prefix = "", after }) {
       may("ListDifferences") &&
         h("a.button", { href: href("diff", { bucket, from: at, prefix: folder }) }, "Changes since"),
       may("CreateFork") && button("Fork", reporting(() => fork(bucket, at))),
-      may("StartRestore") && button("Restore", reporting(() => restore(bucket, at, folder))),
+      button("Restore", reporting(() => restore(bucket, at, folder))),
     ),
     banner("browse", { bucket, prefix, at }),
     h(

@@ -1,9 +1,10 @@
-// Past states of a bucket. A point is a snapshot's name, or a time in UTC such as `20261226t091500z`.
+// Past states of a bucket. A point is a snapshot's name, a time in UTC such as `20261226t091500z`, or a numbered state
+// of the history window such as `cut.7`.
 
-import { admin, may, now, nullOn, s3Xml } from "../lib/api.js";
+import { admin, may, now, nullOn, s3, s3Xml } from "../lib/api.js";
 import { field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { date, exactDate } from "../lib/format.js";
+import { count, date, exactDate, span } from "../lib/format.js";
 import { all, text } from "../lib/xml.js";
 
 export const PAGE = 100;
@@ -40,11 +41,27 @@ function localTime(ms) {
 
 export function describePoint(point) {
   if (!point) return "the present";
+  if (point.startsWith("cut.")) return `an earlier state (${point})`;
   return Number.isNaN(timeOf(point)) ? `snapshot ${point}` : exactDate(timeOf(point));
 }
 
 export function bucketPath(bucket, ...rest) {
   return ["buckets", bucket, ...rest].map(encodeURIComponent).join("/");
+}
+
+/** The JSON response to one of the S3 requests for the history of a file or a folder. */
+export async function onPath(method, bucket, path, query) {
+  return (await s3(method, { bucket, path: path || null, ...query })).json();
+}
+
+/** The history of a file, or the deleted files of a folder. */
+export function listHistory(bucket, path, query) {
+  return onPath("GET", bucket, path, { "x-holdfast-history": "", ...query });
+}
+
+export function keptFor(seconds) {
+  const time = seconds % 86400 ? span(seconds) : count(seconds / 86400, "day");
+  return `The bucket keeps deleted and overwritten files for ${time}.`;
 }
 
 /** Whether the bucket has a snapshot or a window; `false` if that can't be read. */

@@ -6,7 +6,7 @@ import { ask, reporting } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, date, exactDate, number, parseBytes, parseSpan, span } from "../lib/format.js";
 import { badge, bar, button, card, facts, live, notice, table } from "../lib/ui.js";
-import { bucketPath, PAGE } from "./points.js";
+import { bucketPath, keptFor, PAGE } from "./points.js";
 import { chosenRegions, destinations, lockEnd, optionalSpan, regionFields, regionOptions } from "./snapshots.js";
 
 export function historySettings(bucket) {
@@ -36,7 +36,7 @@ function retention(history) {
       button("Change", () => change(history)),
     ],
     facts(
-      ["Window", settings.window_seconds ? span(settings.window_seconds) : "Off: only snapshots can be read"],
+      ["Window", settings.window_seconds ? keptFor(settings.window_seconds) : "Off: only snapshots can be read"],
       ["Readable from", window_from_ms && exactDate(window_from_ms + 999)],
       ["Locked until", isLocked && date(settings.window_locked_until_ms)],
       ["Held by history", [
@@ -87,7 +87,7 @@ function change(history) {
     fields: [
       {
         name: "window",
-        label: "Window",
+        label: "Window: keep deleted and overwritten files for",
         value: span(settings.window_seconds),
         hint: "Every second of this period can be read and restored. Such as 12h or 7d.",
       },

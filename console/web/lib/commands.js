@@ -37,6 +37,10 @@ export function holdfastPin(...words) {
   return line(["holdfast", "pin", { endpoint: session.s3_url }, ...words]);
 }
 
+export function holdfastHistory(...words) {
+  return line(["holdfast", "history", { endpoint: session.s3_url }, ...words]);
+}
+
 /** Gives a command a document on its standard input. */
 export function piped(input, command) {
   return `printf %s ${quote(input)} | ${command}`;

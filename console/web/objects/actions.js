@@ -1,6 +1,6 @@
 // The dialogs that change objects and folders.
 
-import { hasHistory } from "../history/points.js";
+import { hasHistory, keptFor, listHistory } from "../history/points.js";
 import { api, encodeKey, s3, s3Xml, withQuery } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
@@ -26,8 +26,12 @@ const AFTER_DELETE = {
 
 const IN_HISTORY = "Objects that are in a snapshot or in the history window stay there, and can be restored.";
 
-async function afterDelete(bucket) {
-  const [versioning, isKept] = await Promise.all([versioningOf(bucket), hasHistory(bucket)]);
+async function afterDelete(bucket, path) {
+  const ofPath = listHistory(bucket, path, { delimiter: "/" }).catch(() => null);
+  const [versioning, isKept, history] = await Promise.all([versioningOf(bucket), hasHistory(bucket), ofPath]);
+  if (history?.window_seconds && ["Off", "Unknown"].includes(versioning)) {
+    return `${keptFor(history.window_seconds)} Until then, this can be undone under “Show deleted”.`;
+  }
   if (!isKept || versioning === "Enabled") return AFTER_DELETE[versioning];
   return versioning === "Suspended" ? `${NULL_VERSION} ${IN_HISTORY}` : `${IN_HISTORY} Others are destroyed.`;
 }
@@ -35,7 +39,7 @@ async function afterDelete(bucket) {
 export async function deleteObject(bucket, key, then) {
   ask({
     title: "Delete an object",
-    text: ["This deletes ", h("strong", name(key)), ". ", await afterDelete(bucket)],
+    text: ["This deletes ", h("strong", name(key)), ". ", await afterDelete(bucket, key)],
     submit: "Delete",
     danger: true,
     command: () => aws("s3api", "delete-object", { bucket, key }),
@@ -212,7 +216,7 @@ export async function deleteEntries(bucket, entries) {
       "This deletes ",
       h("strong", describeEntries(entries)),
       entries.some((it) => it.isFolder) ? ", with everything in the folders. " : ". ",
-      await afterDelete(bucket),
+      await afterDelete(bucket, entries[0].key),
     ],
     extra: h("ul.lost", { tabindex: 0 }, entries.map((it) => h("li", name(it.label)))),
     submit: "Delete",
@@ -234,7 +238,10 @@ export async function deleteEntries(bucket, entries) {
 }
 
 export async function deleteFolder(bucket, prefix) {
-  const [page, outcome] = await Promise.all([listObjects({ bucket, prefix, limit: 1000 }), afterDelete(bucket)]);
+  const [page, outcome] = await Promise.all([
+    listObjects({ bucket, prefix, limit: 1000 }),
+    afterDelete(bucket, prefix),
+  ]);
   const as_of_ms = await serverTime();
   const size = bytes(page.objects.reduce((sum, it) => sum + it.size, 0));
   const amount = `${page.next ? "more than " : ""}${count(page.objects.length, "object")} (${

@@ -1,5 +1,6 @@
 // The folders and objects of a bucket.
 
+import { deletedCard, deletedIn } from "../history/files.js";
 import { timeControl } from "../history/past.js";
 import { may } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
@@ -37,12 +38,14 @@ export async function browsePage(params) {
   const send = (files) => upload(bucket, folder, files);
   const uploadFiles = () =>
     button("Upload files", () => chooseFiles({ multiple: true }, send), { look: "primary", symbol: "upload" });
-  const list = deleted ? listVersions : listObjects;
+  const history = deleted && await deletedIn(bucket, folder);
+  const list = deleted ? (query) => listBeside(history, query) : listObjects;
   const query = { ...params, prefix, delimiter: "/" };
   const content = await list(query).then((page) => {
     const pages = pager("browse", { bucket, prefix, deleted, after }, page.next);
     return [
-      entries(params, folder, page, pages, () => listAll(list, query)) ?? nothing(params, folder, uploadFiles()),
+      entries(params, folder, page, pages, () => listAll(list, query)) ??
+        (!history?.entries?.length && nothing(params, folder, uploadFiles())),
       pages,
     ];
   }, errorNotice);
@@ -58,7 +61,7 @@ export async function browsePage(params) {
     header(
       name(folder.split("/").at(-2) || bucket),
       null,
-      may("GetHistory") && h("a.button", { href: href("history", { bucket }) }, "History"),
+      h("a.button", { href: href("history", { bucket, path: may("GetHistory") ? null : folder }) }, "History"),
       h("a.button", { href: href("settings", { bucket }) }, icon("settings"), "Settings"),
       button("New folder", () => createFolder(bucket, folder), { symbol: "plus" }),
       button("Upload folder", () => chooseFiles({ webkitdirectory: true }, send), { symbol: "folder" }),
@@ -75,6 +78,7 @@ export async function browsePage(params) {
       h("label.inline", toggle, "Show deleted"),
       button("Download as ZIP", reporting(() => downloadFolder(bucket, folder)), { look: "quiet", symbol: "download" }),
     ),
+    deleted && deletedCard(bucket, folder, history),
     content,
     commands({
       "List": aws("s3", "ls", url),
@@ -82,6 +86,16 @@ export async function browsePage(params) {
       "Download this folder": aws("s3", "sync", url, "."),
     }),
   );
+}
+
+/** A page of versions, without the deleted files that `history` shows. */
+async function listBeside(history, query) {
+  const page = await listVersions(query).catch((error) => {
+    if (error.status === 403 && history?.window_seconds) return listObjects(query);
+    throw error;
+  });
+  const shown = new Set(history?.entries.map((it) => !it.folder && it.key));
+  return { ...page, objects: page.objects.filter((it) => !(it.isMarker && shown.has(it.key))) };
 }
 
 function nothing({ prefix = "", after, deleted }, folder, action) {

@@ -1,6 +1,8 @@
-// One object: its preview, details, tags and versions.
+// One object: its preview, details, tags, history and versions.
 
+import { historyCard } from "../history/files.js";
 import { timeControl } from "../history/past.js";
+import { listHistory } from "../history/points.js";
 import { nullOn, s3, s3Url, s3Xml } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask, reporting } from "../lib/dialog.js";
@@ -19,8 +21,12 @@ export async function objectPage({ bucket, key, version, after }) {
   const target = { bucket, key, versionId: version };
   const [path, title] = [breadcrumbs(bucket, folderOf(key)), name(baseName(key) || key)];
   const versions = later(
-    () => versionsOf(bucket, key, after).catch(nullOn(403)),
-    (page) => versionsCard({ bucket, key, version, after }, page),
+    () =>
+      Promise.all([
+        versionsOf(bucket, key, after).catch(nullOn(403)),
+        !key.endsWith("/") && listHistory(bucket, key).catch(nullOn(403)),
+      ]),
+    ([page, history]) => pastCards({ bucket, key, version, after }, page, history),
   );
   let headers;
   try {
@@ -142,6 +148,32 @@ function tagging(list) {
   return serialize(root);
 }
 
+/** With a window, the key's history has its versions too. Those of a further page also get their own list. */
+function pastCards(params, page, history) {
+  if (!history?.window_seconds) return versionsCard(params, page);
+  const actions = ({ version_id }) => {
+    const version = page?.versions.find((it) => it.version === version_id);
+    return version && versionActions(params, version);
+  };
+  return [
+    history.entries.length > 0 && historyCard(params.bucket, params.key, history, actions),
+    (page?.next || params.after) && versionsCard(params, page),
+  ];
+}
+
+function versionActions({ bucket, key, after }, it) {
+  return h(
+    "div.actions",
+    it.isMarker && it.isLatest && button("Undelete", reporting(() => undelete(bucket, key))),
+    !it.isMarker && !it.isLatest && button("Restore", reporting(() => restoreVersion(bucket, it))),
+    button("", reporting(() => deleteVersion(bucket, it, after)), {
+      look: "quiet",
+      symbol: "trash",
+      label: `Delete version ${it.version}`,
+    }),
+  );
+}
+
 function versionsCard(params, page) {
   const { bucket, key } = params;
   if (!page || page.versions.every((it) => it.version === "null" && it.isLatest && !it.isMarker)) return null;
@@ -151,17 +183,6 @@ function versionsCard(params, page) {
       : h("a", { href: href("object", { bucket, key, version: it.version }) }, date(it.modified)),
     it.isMarker ? badge("Delete marker", "warning") : it.isLatest && badge("Current", "good"),
   ];
-  const actions = (it) =>
-    h(
-      "div.actions",
-      it.isMarker && it.isLatest && button("Undelete", reporting(() => undelete(bucket, key))),
-      !it.isMarker && !it.isLatest && button("Restore", reporting(() => restoreVersion(bucket, it))),
-      button("", reporting(() => deleteVersion(bucket, it, params.after)), {
-        look: "quiet",
-        symbol: "trash",
-        label: `Delete version ${it.version}`,
-      }),
-    );
   return card(
     "Versions",
     null,
@@ -169,7 +190,7 @@ function versionsCard(params, page) {
       "Id",
       (it) => h("code", it.version),
       "wide",
-    ], ["", actions, "end"]], page.versions),
+    ], ["", (it) => versionActions(params, it), "end"]], page.versions),
     pager("object", params, page.next && { after: page.next }),
   );
 }

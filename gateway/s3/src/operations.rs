@@ -367,6 +367,42 @@ macro_rules! operations {
                 answer: |input, page| document(xml::snapshot::list_changes(input, &page)),
             }
 
+            /// Lists the history of a file, or the deleted files of a folder.
+            read ListHistory(HistoryInput) -> HistoryPage {
+                method: list_history,
+                answer: |_, page| response::json(&page),
+            }
+
+            /// Sets for how long a bucket keeps deleted and overwritten files.
+            write SetHistoryWindow(HistoryWindowInput) {
+                method: set_history_window,
+                answer: no_content,
+            }
+
+            /// Lists the keys that a restore would change.
+            read PreviewRestore(HistoryInput) -> RestorePreview {
+                method: preview_restore,
+                answer: |_, page| response::json(&page),
+            }
+
+            /// Starts to restore a file or a folder.
+            write StartRestore(HistoryInput) -> Restore {
+                method: start_restore,
+                answer: response::json,
+            }
+
+            /// Returns the progress of a bucket's newest restore.
+            read GetRestore(HistoryInput) -> GetRestoreOutput {
+                method: get_restore,
+                answer: |_, restore| response::json(&restore),
+            }
+
+            /// Stops a running restore.
+            write CancelRestore(HistoryInput) -> Restore {
+                method: cancel_restore,
+                answer: response::json,
+            }
+
             /// Creates or renews a pin, which copies a prefix to a region and keeps it there.
             write CreatePin(PinInput) -> PinStatus {
                 method: create_pin,

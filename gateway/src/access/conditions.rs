@@ -23,7 +23,7 @@ use http::header::{AUTHORIZATION, IF_NONE_MATCH, REFERER, USER_AGENT};
 
 use super::check::{Check, VersionLookup};
 use super::facts::{Document, Facts, UNREADABLE};
-use super::needs::Scope;
+use super::needs::{Scope, names_path};
 use crate::kms::KmsKeyName;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -122,6 +122,10 @@ impl Check<'_> {
             "s3:prefix" if matches!(operation, Op::CreatePin | Op::ListPins | Op::DeletePin) => {
                 text_value(facts.parameter("prefix"))
             }
+            "s3:prefix" if names_path(operation) => text_value(facts.parameter("path")),
+            "s3:delimiter" if operation == Op::ListHistory => {
+                text_value(facts.parameter("delimiter"))
+            }
             // A change feed contains all keys. An unknown value means that a permission which is
             // limited to some prefixes does not suffice.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
@@ -147,6 +151,7 @@ impl Check<'_> {
                     | Op::CopyObject
                     | Op::RenameObject
                     | Op::CompleteMultipartUpload
+                    | Op::StartRestore
             )),
             "s3:x-amz-copy-source" if copies => self.copy_source(),
             "s3:x-amz-metadata-directive" if copies => self.header_of(key),
@@ -192,7 +197,9 @@ impl Check<'_> {
             match &inherited.acl {
                 Some(acl) if is_acl => return acl.get(key),
                 _ if is_tag => return request_tags(&facts.tags, key),
-                _ if facts.operation() == Op::RenameObject => return inherited.headers.get(key),
+                _ if matches!(facts.operation(), Op::RenameObject | Op::StartRestore) => {
+                    return inherited.headers.get(key);
+                }
                 _ => {}
             }
         }
@@ -205,6 +212,10 @@ impl Check<'_> {
             Op::UploadPart | Op::UploadPartCopy | Op::CompleteMultipartUpload
                 if self.scope.get() == Scope::Key =>
             {
+                Lookup::NeedsObject
+            }
+            // A restore checks each of its objects later.
+            Op::StartRestore | Op::CancelRestore if self.scope.get() == Scope::Key => {
                 Lookup::NeedsObject
             }
             Op::CreateBucket | Op::PutBucketAcl | Op::PutObjectAcl if is_acl => self.header_of(key),

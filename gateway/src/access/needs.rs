@@ -96,6 +96,8 @@ const fn rule(kind: OperationKind) -> Rule {
         Op::ListSnapshots => on(Bucket, "holdfast:ListSnapshots"),
         Op::DeleteSnapshot => on(Bucket, "holdfast:DeleteSnapshot"),
         Op::ListChanges => on(Bucket, "holdfast:ReadChanges"),
+        Op::ListHistory | Op::PreviewRestore | Op::StartRestore | Op::GetRestore | Op::CancelRestore => on(Bucket, READ_HISTORY),
+        Op::SetHistoryWindow => on(Bucket, "holdfast:SetHistoryWindow"),
         Op::CreatePin | Op::ListPins | Op::DeletePin => on(Bucket, "holdfast:PinObjects"),
         Op::GetUsage => on(Account, "holdfast:ReadUsage"),
         Op::GetFolderUsage => on(Bucket, "holdfast:ReadUsage"),
@@ -204,6 +206,7 @@ pub(super) fn all(
             added[0] = Some(LIST_BUCKET)
         }
         Op::GetFolderUsage => added[0] = Some(LIST_BUCKET),
+        _ if names_path(kind) => added[0] = Some(LIST_BUCKET),
         Op::GetObjectAttributes => added[0] = Some(self::main(Op::GetObject, version_id).action),
         Op::DeleteObject | Op::PutObjectRetention => {
             added[0] = is_true(header::BYPASS_GOVERNANCE).then_some(BYPASS);
@@ -229,6 +232,11 @@ pub(super) fn all(
     let replicate = replicate.filter(|_| has(header::REPLICA));
     let added = added.into_iter().chain([read, replicate]).flatten();
     std::iter::once(main).chain(added.map(move |action| Need { action, ..main }))
+}
+
+/// Whether the operation reads or restores the history of a `path`, which counts as listing it.
+pub(super) fn names_path(kind: OperationKind) -> bool {
+    rule(kind).action == READ_HISTORY
 }
 
 /// Returns the operation whose action is needed on a version that `kind` looks up.

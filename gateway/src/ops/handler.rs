@@ -83,8 +83,15 @@ impl Handler {
         let principal = request
             .identity()
             .map_or("anonymous", |it| &it.access_key_id);
+        let has_history = (request.bucket.as_ref()).is_some_and(|it| it.bucket.mode.has_history());
+        let is_server_copy = request.facts.is_server_copy;
         handler.origin = Origin {
-            cause,
+            cause: if is_server_copy && cause == ChangeCause::Request {
+                ChangeCause::Replication
+            } else {
+                cause
+            },
+            author: (has_history && !is_server_copy).then(|| Origin::author_of(request.identity())),
             principal: Some(principal.to_owned()),
             source_address: Some(request.client.to_canonical().to_string()),
             request_id: Some(request.id.as_ref().to_owned()),

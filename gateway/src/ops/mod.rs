@@ -22,6 +22,7 @@ mod error;
 mod get;
 mod group;
 mod handler;
+mod history;
 mod import;
 mod list;
 mod multipart;

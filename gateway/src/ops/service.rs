@@ -26,6 +26,7 @@ const fn cause(kind: OperationKind) -> ChangeCause {
     match kind {
         OperationKind::CopyObject => ChangeCause::Copy,
         OperationKind::PostObject => ChangeCause::Form,
+        OperationKind::RenameObject => ChangeCause::Rename,
         _ => ChangeCause::Request,
     }
 }

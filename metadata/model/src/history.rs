@@ -2,6 +2,8 @@
 
 pub mod error;
 pub mod feed;
+pub mod log;
 pub mod point;
+pub mod restore;
 pub mod settings;
 pub mod snapshot;

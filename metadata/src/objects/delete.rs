@@ -134,7 +134,7 @@ impl DeleteObject {
     ) -> Result<Counts> {
         let logged = self.origin.logs(match self.origin.cause {
             ChangeCause::Lifecycle => ChangeEvent::ExpireDelete,
-            ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Delete,
+            _ => ChangeEvent::Delete,
         });
         match &locked.existing {
             Some(existing) => {
@@ -172,7 +172,7 @@ impl DeleteObject {
         let attributes = Attributes::default();
         let logged = self.origin.logs(match self.origin.cause {
             ChangeCause::Lifecycle => ChangeEvent::ExpireMarker,
-            ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Marker,
+            _ => ChangeEvent::Marker,
         });
         let marker = NewVersion::marker(&locked.bucket, &attributes, logged);
         let (target, current) = (locked.target(&self.key)?, locked.existing.as_ref());

@@ -173,7 +173,7 @@ impl PutObject {
         match self.origin.cause {
             ChangeCause::Form => ChangeEvent::Post,
             ChangeCause::Copy => ChangeEvent::Copy,
-            ChangeCause::Request | ChangeCause::Lifecycle => ChangeEvent::Put,
+            _ => ChangeEvent::Put,
         }
     }
 

@@ -17,7 +17,7 @@ use holdfast_model::history::point::time_text;
 use super::histories::HistoryRow;
 use super::{HistoryError, Point, safe_points};
 use crate::engine::apply::Apply;
-use crate::error::Result;
+use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::objects::locks;
 use crate::sql::{Dialect, Reads, Statement, Tx, values};
@@ -178,6 +178,7 @@ pub(super) async fn resolve(tx: &mut Tx<'_>, bucket: &Bucket, point: &Point) -> 
     let name = match point {
         Point::Moment(seconds) => return at_moment(tx, bucket, seconds.saturating_mul(1000)).await,
         Point::SafeIn(region) => return safe_points::cut_in(tx, bucket, region).await,
+        Point::Cut(number) => return in_window(tx, bucket, *number).await,
         Point::Snapshot(name) => name,
     };
     let sql = "SELECT cut FROM snapshots WHERE bucket_id = $1 AND name = $2 \
@@ -192,6 +193,33 @@ pub(super) async fn resolve(tx: &mut Tx<'_>, bucket: &Bucket, point: &Point) -> 
     row.ok_or_else(missing)?.number(0)
 }
 
+/// Returns the oldest cut of the bucket's window. Fails if the bucket has no window.
+pub(super) async fn window_start(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<u64> {
+    let history = HistoryRow::read(tx, bucket.id).await?;
+    (history.and_then(|it| it.window_cut)).ok_or_else(|| no_window(bucket))
+}
+
+fn no_window(bucket: &Bucket) -> MetadataError {
+    let name = &bucket.name;
+    MetadataError::History(HistoryError::OutsideWindow(format!(
+        "bucket {name} has no history window, so only its snapshots can be read. To keep deleted and overwritten \
+         files from now on: `holdfast history keep s3://{name} 7d`"
+    )))
+}
+
+/// Returns `cut` if it is a confirmed cut of the bucket's window.
+async fn in_window(tx: &mut Tx<'_>, bucket: &Bucket, cut: u64) -> Result<u64> {
+    let sql = "SELECT 1 FROM cuts WHERE bucket_id = $1 AND cut = $2 AND confirmed_ms IS NOT NULL";
+    if cut >= window_start(tx, bucket).await? && tx.exists(sql, values![bucket.id.0, cut]).await? {
+        return Ok(cut);
+    }
+    let message = format!(
+        "cut.{cut} is not in the history window of bucket {}: list the history again",
+        bucket.name
+    );
+    Err(HistoryError::OutsideWindow(message).into())
+}
+
 /// Returns the cut that was current at `at_ms`. Fails if that time is outside the bucket's window.
 async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64> {
     let (name, at) = (&bucket.name, time_text(at_ms));
@@ -200,9 +228,7 @@ async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64> 
     let Some((seconds, first)) =
         history.and_then(|it| it.settings.window_seconds.zip(it.window_cut))
     else {
-        return outside(format!(
-            "bucket {name} has no history window, so only its snapshots can be read: see `holdfast admin history set`"
-        ));
+        return Err(no_window(bucket));
     };
     if at_ms.saturating_add(MIN_READ_AGE_MS) > tx.now_ms() {
         return outside(format!(

@@ -10,7 +10,7 @@
 //!
 //! In a listing of folders, `folders.rs` finds most entries without reading ranges.
 
-mod folders;
+pub(super) mod folders;
 
 use std::collections::VecDeque;
 

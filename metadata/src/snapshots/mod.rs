@@ -23,9 +23,11 @@ pub(crate) mod histories;
 pub(crate) mod kept;
 mod last_state;
 pub(crate) mod listing;
+pub(crate) mod log;
 mod methods;
 mod model;
 pub(crate) mod named;
+mod paths;
 pub(crate) mod prune;
 pub(crate) mod restore;
 pub(crate) mod review;
@@ -38,13 +40,15 @@ pub use base_denies::BaseDenies;
 pub use holdfast_model::history::error::HistoryError;
 pub use holdfast_model::history::feed::{FeedCursor, FeedPage};
 pub use holdfast_model::history::point::{Point, SnapshotName};
+pub use holdfast_model::history::restore::{Restore, SkippedKey};
 pub use holdfast_model::history::settings::{HistorySettings, Schedule};
 pub use holdfast_model::history::snapshot::{Snapshot, SnapshotCopy};
 pub use model::{
-    DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, KeptVersions, NewSnapshot, Restore,
-    RestoreRequest, RestoreState, SkippedKey,
+    DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, KeptVersions, NewSnapshot,
+    RestoreRequest, RestoreState,
 };
-pub use restore::loses_encryption;
+pub use paths::{Requester, RestoreCheck};
+pub use restore::{ENCRYPTED_SINCE, loses_encryption};
 pub use safe_points::advance::{Arrival, DuePoints};
 pub use safe_points::recover::{
     LaterProtection, LossSnapshot, Recovered, Recovery, RestoredObject,

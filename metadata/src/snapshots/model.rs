@@ -12,7 +12,7 @@ pub use holdfast_model::history::snapshot::{ForkState, RestoreState};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
-use super::{HistoryError, Point, SnapshotName};
+use super::{HistoryError, Point, Requester, SnapshotName};
 use crate::model::{Origin, Version};
 
 /// The versions that only history keeps. Versions that share bytes are each counted in full.
@@ -130,8 +130,9 @@ impl fmt::Display for DiffCursor {
 pub struct RestoreRequest {
     /// The bucket.
     pub bucket: String,
-    /// The state to restore.
-    pub point: Point,
+    /// The state to restore. With `None`, which needs a `requester`, each key that was deleted
+    /// within the window gets its last object back.
+    pub point: Option<Point>,
     /// Only keys with this prefix are restored.
     pub prefix: String,
     /// Whether to keep the objects that did not exist at that point.
@@ -140,46 +141,8 @@ pub struct RestoreRequest {
     pub old_access: bool,
     /// The requester, for the change log.
     pub origin: Origin,
-}
-
-/// The newest restore of a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restore {
-    /// The state that is restored, formatted as by [`Point`].
-    pub point: String,
-    /// See [`RestoreRequest`].
-    pub prefix: String,
-    /// See [`RestoreRequest`].
-    pub keep_new: bool,
-    /// A snapshot of the state before the restore. Restoring this snapshot undoes the restore.
-    pub undo_snapshot: SnapshotName,
-    /// Its state.
-    pub state: RestoreState,
-    /// When it started.
-    pub started_ms: u64,
-    /// When it ended.
-    pub ended_ms: Option<u64>,
-    /// Number of recorded changes to examine, or `None` until they are counted.
-    pub changes_total: Option<u64>,
-    /// Number of changes examined so far.
-    pub changes_done: u64,
-    /// Number of objects restored.
-    pub restored: u64,
-    /// Number of objects deleted.
-    pub deleted: u64,
-    /// Number of keys left unchanged. See `skipped_keys`.
-    pub skipped: u64,
-    /// The first 100 skipped keys.
-    pub skipped_keys: Vec<SkippedKey>,
-}
-
-/// A key that a restore did not change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SkippedKey {
-    /// The key. Invalid UTF-8 is replaced.
-    pub key: String,
-    /// Why the key was skipped.
-    pub reason: String,
+    /// Set for an S3 request. `prefix` is then a path, and each key needs the requester's rights.
+    pub requester: Option<Requester>,
 }
 
 /// A bucket that started as a past state of another.

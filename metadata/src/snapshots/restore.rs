@@ -9,9 +9,15 @@
 //! The differences are walked twice. The first walk frees space: it deletes new objects, and
 //! restores those that get smaller. The second restores the others. An object that was moved to
 //! another key is therefore never counted twice against the bucket's quota.
+//!
+//! `paths.rs` has what differs for a restore that an S3 request started.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
+use holdfast_model::history::log::Author;
 use serde::{Deserialize, Serialize};
 
 use super::cuts::{self, Cut};
@@ -20,13 +26,14 @@ use super::named::{self, NewSnapshotRow};
 use super::take::require_bucket;
 use super::view::View;
 use super::{
-    DiffCursor, DiffEntry, Restore, RestoreRequest, RestoreState, SkippedKey, SnapshotName, diff,
-    last_state,
+    DiffCursor, DiffEntry, Point, Requester, Restore, RestoreCheck, RestoreRequest, RestoreState,
+    SkippedKey, SnapshotName, diff, last_state, paths,
 };
 use crate::buckets;
 use crate::command::{CopyObject, DeleteObject, WriteCondition};
 use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
+use crate::identity::Context;
 use crate::identity::access::bucket::check_object_acl;
 use crate::identity::access::object_acl::common_access;
 use crate::identity::access::object_tags::TagTests;
@@ -49,8 +56,8 @@ const MAX_SKIPPED_KEYS: usize = 100;
 
 /// The reason for skipping a key whose object was encrypted since. A restore points the new version
 /// at the old bytes and does not rewrite them, so it can't encrypt them.
-const ENCRYPTED_SINCE: &str = "it was encrypted since, or got another key. Copy it from the snapshot with that \
-                               encryption, or restore with --old-access";
+pub const ENCRYPTED_SINCE: &str = "it was encrypted since, or got another key. Copy it from the snapshot with that \
+                                   encryption, or restore with --old-access";
 
 /// The JSON in the column `progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +76,8 @@ struct Progress {
     counted: u64,
     #[serde(default)]
     old_access: bool,
+    author: Option<Author>,
+    requester: Option<Requester>,
 }
 
 /// A row of `restores`.
@@ -130,7 +139,7 @@ impl Apply for RestoreRequest {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(Cut, Restore)> {
         let (bucket, history) = named::lock_bucket(tx, &self.bucket).await?;
-        let cut = cuts::resolve(tx, &bucket, &self.point).await?;
+        let cut = self.first_cut(tx, &bucket).await?;
         let mut history = history.ok_or(MetadataError::SourceChanged)?;
         require_bucket(tx, bucket.id).await?;
         if Job::read(tx, bucket.id, LOCK)
@@ -144,11 +153,21 @@ impl Apply for RestoreRequest {
             return Err(MetadataError::Conflict(message));
         }
         let (undo, started_ms) = (cuts::insert(tx, &mut history).await?, tx.now_ms());
-        let undo_snapshot = name_undo_cut(tx, undo).await?;
+        // The window keeps the state before the restore, and frees it in time. A snapshot would
+        // stay until someone deletes it, which the sender of an S3 request may not be allowed to.
+        let undo_snapshot = match self.requester.is_some() && history.window_cut.is_some() {
+            true => Point::Cut(undo.number).to_string(),
+            false => name_undo_cut(tx, undo).await?.into(),
+        };
         history.save(tx).await?;
         let restore = Restore {
-            point: self.point.to_string(),
+            point: self
+                .point
+                .as_ref()
+                .map(Point::to_string)
+                .unwrap_or_default(),
             prefix: self.prefix.clone(),
+            is_s3_request: self.requester.is_some(),
             keep_new: self.keep_new,
             undo_snapshot,
             state: RestoreState::Running,
@@ -166,10 +185,12 @@ impl Apply for RestoreRequest {
             restore: restore.clone(),
             principal,
             after,
-            is_deleting: true,
+            is_deleting: self.point.is_some(),
             shrinks_first: true,
             counted: 0,
             old_access: self.old_access,
+            author: self.origin.author.as_deref().cloned(),
+            requester: self.requester.clone(),
         };
         Job {
             cut,
@@ -179,6 +200,16 @@ impl Apply for RestoreRequest {
         .save(tx, bucket.id)
         .await?;
         Ok((undo, restore))
+    }
+}
+
+impl RestoreRequest {
+    /// Returns the cut from which the restore takes its objects.
+    pub(super) async fn first_cut(&self, tx: &mut Tx<'_>, bucket: &Bucket) -> Result<u64> {
+        match &self.point {
+            Some(point) => cuts::resolve(tx, bucket, point).await,
+            None => cuts::window_start(tx, bucket).await,
+        }
     }
 }
 
@@ -200,16 +231,25 @@ async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName> {
     }
 }
 
-/// Stops a running restore.
+/// Stops a running restore. If `undo_snapshot` is given, it stops only the restore that has it.
 ///
 /// # Errors
 /// `NoSuchBucket`, `History`.
 #[command(keeps_settings)]
-pub async fn cancel_restore(tx: &mut Tx<'_>, bucket: &str) -> Result<Restore> {
+pub async fn cancel_restore(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    undo_snapshot: Option<String>,
+) -> Result<Restore> {
     let (bucket, _) = named::lock_bucket(tx, bucket).await?;
     let job = Job::read(tx, bucket.id, LOCK)
         .await?
-        .filter(Job::is_running);
+        .filter(Job::is_running)
+        .filter(|job| {
+            undo_snapshot
+                .iter()
+                .all(|it| *it == job.progress.restore.undo_snapshot)
+        });
     let idle =
         || MetadataError::Conflict(format!("no restore of bucket {} is running", bucket.name));
     let mut job = job.ok_or_else(idle)?;
@@ -226,6 +266,8 @@ pub(crate) struct RestoreStep {
     after: Job,
     /// Sorted by key, which is the lock order for every writer of several keys.
     entries: Vec<DiffEntry>,
+    /// The keys that the requester may not restore, each with the reason.
+    denied: BTreeMap<Vec<u8>, String>,
 }
 
 /// Plans the next step. Returns `None` if no restore is running, or its snapshot is not confirmed
@@ -239,22 +281,30 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Res
     let (mut job, mut entries) = (before.clone(), Vec::new());
     let (restore, position) = (&before.progress.restore, &before.progress.after);
     if restore.changes_total.is_none() {
-        let (rows, next) = diff::count(tx, bucket, position, job.undo_cut, COUNTED_AT_ONCE).await?;
+        let (rows, next) = match restore.is_s3_request {
+            true => paths::count(tx, bucket, &restore.prefix, position).await?,
+            false => diff::count(tx, bucket, position, job.undo_cut, COUNTED_AT_ONCE).await?,
+        };
         job.progress.counted += rows;
         job.progress.restore.changes_total = next.is_none().then_some(job.progress.counted);
         job.progress.after = next.unwrap_or(DiffCursor::before(job.cut));
     } else {
         let view = View::of_cut(tx, bucket, job.cut).await?;
-        let prefix = restore.prefix.as_bytes();
-        let written = diff::written(
-            tx,
-            &view,
-            job.undo_cut,
-            prefix,
-            Some(position),
-            ROWS_AT_ONCE,
-        )
-        .await?;
+        let (prefix, until) = (restore.prefix.as_str(), job.undo_cut);
+        let written = if restore.is_s3_request {
+            let path = (prefix, restore.point.is_empty());
+            paths::written(tx, &view, until, path, position, ROWS_AT_ONCE).await?
+        } else {
+            diff::written(
+                tx,
+                &view,
+                until,
+                prefix.as_bytes(),
+                Some(position),
+                ROWS_AT_ONCE,
+            )
+            .await?
+        };
         let frees_quota = |it: &DiffEntry| match (&it.from, &it.to) {
             (Some(old), Some(new)) => before.progress.shrinks_first && old.size < new.size,
             (_, new) => new.is_some(),
@@ -286,6 +336,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Res
         before,
         after: job,
         entries,
+        denied: BTreeMap::new(),
     }))
 }
 
@@ -326,6 +377,33 @@ impl Apply for RestoreStep {
 }
 
 impl RestoreStep {
+    pub(crate) const fn requester(&self) -> Option<&Requester> {
+        self.before.progress.requester.as_ref()
+    }
+
+    /// Limits the step to the requester's current rights, which `context` has. Ends the restore if
+    /// the requester's key no longer works.
+    pub(crate) fn authorize(&mut self, context: &Context, check: RestoreCheck, now_ms: u64) {
+        let Some(requester) = &self.before.progress.requester else {
+            return;
+        };
+        let (Some(caller), Some(bucket)) = (&context.caller, &context.bucket) else {
+            (self.after, self.entries) = (self.before.clone(), Vec::new());
+            self.after.end(RestoreState::Cancelled, now_ms);
+            let restore = &mut self.after.progress.restore;
+            let reason =
+                "the key that started the restore was disabled or has expired: start it again";
+            let (key, reason) = (restore.prefix.clone(), reason.to_owned());
+            restore.skipped += 1;
+            return restore.skipped_keys.insert(0, SkippedKey { key, reason });
+        };
+        for entry in &self.entries {
+            if let Err(reason) = check(&caller.identity, bucket, requester, now_ms, entry) {
+                self.denied.insert(entry.key.clone(), reason);
+            }
+        }
+    }
+
     /// Restores one key. The inner error says why the key was skipped.
     async fn write(
         &self,
@@ -334,6 +412,9 @@ impl RestoreStep {
         entry: &DiffEntry,
         restrictions: &mut Restrictions,
     ) -> Result<Result<(), String>> {
+        if let Some(reason) = self.denied.get(&entry.key) {
+            return Ok(Err(reason.clone()));
+        }
         write::lock_key(tx, bucket.id, &entry.key).await?;
         let sql = "SELECT 1 FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 ORDER BY key, cut LIMIT 1";
         if tx
@@ -342,8 +423,9 @@ impl RestoreStep {
         {
             return Ok(Err("it was written after the restore began".to_owned()));
         }
-        let origin = |cause| Origin {
-            cause,
+        let origin = Origin {
+            cause: ChangeCause::Restore,
+            author: self.before.progress.author.clone().map(Arc::new),
             principal: self.before.progress.principal.clone(),
             ..Origin::default()
         };
@@ -356,7 +438,7 @@ impl RestoreStep {
                     return Ok(Err(ENCRYPTED_SINCE.to_owned()));
                 }
                 let read = versions::by_uid(&old.uid);
-                restore_version(tx, bucket, &old, read, origin(ChangeCause::Copy)).await
+                restore_version(tx, bucket, &old, read, origin).await
             }
             None => {
                 let delete = DeleteObject {
@@ -366,7 +448,7 @@ impl RestoreStep {
                     version: VersionSelector::Current,
                     condition: WriteCondition::default(),
                     bypass: Bypass::No,
-                    origin: origin(ChangeCause::Request),
+                    origin,
                 };
                 delete.apply(tx).await.map(drop)
             }

@@ -53,11 +53,14 @@ pub(crate) async fn read_newest(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Afte
 /// Saves the key's current state in the undo log, unless an earlier change since the cut has
 /// already done so. The statement must run under the key's lock, and before those that change the
 /// `visible` version. Returns `None` if the bucket has no history.
+///
+/// If the bucket has a window, the row also gets the `change`, even if the row exists already. It
+/// keeps about 1,000 characters of earlier changes, so that the row of a busy key stays small.
 pub(crate) fn record<'w>(
     target: &WriteTarget<'w>,
     visible: Option<&'w Uuid>,
     cut: AfterCut,
-    changed_ms: u64,
+    (changed_ms, change): (u64, Option<&'w str>),
 ) -> Option<Statement<'w>> {
     let WriteTarget { bucket, key, .. } = *target;
     if !bucket.mode.has_history() {
@@ -70,12 +73,19 @@ pub(crate) fn record<'w>(
     };
     Some(Statement::new(
         "INSERT INTO history (bucket_id, key, cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, \
-         attributes, changed_ms) \
-         SELECT $1, $2, newest.cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, attributes, $5 \
-         FROM (SELECT COALESCE($4, (SELECT MAX(cut) FROM cuts WHERE bucket_id = $1)) AS cut) AS newest \
+         attributes, changed_ms, last_change) \
+         SELECT $1, $2, newest.cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, attributes, $5, \
+         CASE WHEN newest.has_window = 1 THEN $6 END \
+         FROM (SELECT COALESCE($4, (SELECT MAX(cut) FROM cuts WHERE bucket_id = $1)) AS cut, \
+         (SELECT COUNT(window_cut) FROM histories WHERE bucket_id = $1) AS has_window) AS newest \
          LEFT JOIN versions ON versions.uid = $3 WHERE newest.cut > 0 AND COALESCE((SELECT known.cut FROM history AS known \
-         WHERE known.bucket_id = $1 AND known.key = $2 ORDER BY known.key DESC, known.cut DESC LIMIT 1), 0) < newest.cut",
-        values![bucket.id.0, key, visible, cut, changed_ms],
+         WHERE known.bucket_id = $1 AND known.key = $2 ORDER BY known.key DESC, known.cut DESC LIMIT 1), 0) \
+         < newest.cut + newest.has_window \
+         ON CONFLICT (bucket_id, key, cut) DO UPDATE SET last_change = excluded.last_change, \
+         earlier_count = COALESCE(history.earlier_count, 0) + 1, \
+         earlier_changes = CASE WHEN length(history.earlier_changes) >= 1000 THEN history.earlier_changes \
+         ELSE COALESCE(history.earlier_changes, '') || COALESCE(history.last_change, '') END",
+        values![bucket.id.0, key, visible, cut, changed_ms, change],
     ))
 }
 

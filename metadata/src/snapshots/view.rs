@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use super::log::{LogRow, log_columns};
 use super::undo_log::history_columns;
 use super::{Point, cuts};
 use crate::buckets;
@@ -51,6 +52,49 @@ macro_rules! is_unchanged {
             $cut,
             " ORDER BY history.key, history.cut LIMIT 1) IS NULL"
         )
+    };
+}
+
+const KEY: &[Column] = &[Column::Bytes("wanted")];
+
+/// Builds the SQLite and the PostgreSQL statement that look up one row of `$table` for each
+/// listed key.
+macro_rules! of_each_key {
+    ($columns:expr, $table:literal, $which:expr, $also:expr) => {
+        [
+            ListSql::new(
+                KEY,
+                concat!(
+                    "SELECT ",
+                    $columns,
+                    " FROM listed CROSS JOIN ",
+                    $table,
+                    " ON ",
+                    $table,
+                    ".rowid = (SELECT rowid FROM ",
+                    $table,
+                    " WHERE bucket_id = $2 AND key = wanted ",
+                    $which,
+                    " LIMIT 1) WHERE ",
+                    $also
+                ),
+            ),
+            ListSql::new(
+                KEY,
+                concat!(
+                    "SELECT ",
+                    $columns,
+                    " FROM listed CROSS JOIN LATERAL (SELECT * FROM ",
+                    $table,
+                    " WHERE bucket_id = $2 AND key = wanted ",
+                    $which,
+                    " LIMIT 1) AS ",
+                    $table,
+                    " WHERE ",
+                    $also
+                ),
+            ),
+        ]
     };
 }
 
@@ -141,47 +185,6 @@ impl View {
     /// Returns the objects of these keys. The field `bucket` of an inherited object is the base
     /// that it comes from.
     pub(crate) async fn objects(&self, tx: &mut Tx<'_>, keys: &[Vec<u8>]) -> Result<Objects> {
-        const KEY: &[Column] = &[Column::Bytes("wanted")];
-        /// Builds the SQLite and the PostgreSQL statement that look up one row of `$table` for each
-        /// listed key.
-        macro_rules! of_each_key {
-            ($columns:expr, $table:literal, $which:expr, $also:expr) => {
-                [
-                    ListSql::new(
-                        KEY,
-                        concat!(
-                            "SELECT ",
-                            $columns,
-                            " FROM listed CROSS JOIN ",
-                            $table,
-                            " ON ",
-                            $table,
-                            ".rowid = (SELECT rowid FROM ",
-                            $table,
-                            " WHERE bucket_id = $2 AND key = wanted ",
-                            $which,
-                            " LIMIT 1) WHERE ",
-                            $also
-                        ),
-                    ),
-                    ListSql::new(
-                        KEY,
-                        concat!(
-                            "SELECT ",
-                            $columns,
-                            " FROM listed CROSS JOIN LATERAL (SELECT * FROM ",
-                            $table,
-                            " WHERE bucket_id = $2 AND key = wanted ",
-                            $which,
-                            " LIMIT 1) AS ",
-                            $table,
-                            " WHERE ",
-                            $also
-                        ),
-                    ),
-                ]
-            };
-        }
         static CURRENT: [ListSql; 2] = of_each_key!(
             version_columns!(),
             "versions",
@@ -222,6 +225,31 @@ impl View {
             ]
         };
         self.merge(tx, statements, versions::read).await
+    }
+
+    /// Returns the last row of `history` that has an object, for each of these keys that has one
+    /// from the view's cut up to `until`.
+    pub(super) async fn last_objects(
+        &self,
+        tx: &mut Tx<'_>,
+        keys: &[Vec<u8>],
+        until: u64,
+    ) -> Result<Vec<LogRow>> {
+        static LAST: [ListSql; 2] = of_each_key!(
+            log_columns!(),
+            "history",
+            "AND cut >= $3 AND cut < $4 AND uid IS NOT NULL ORDER BY key DESC, cut DESC",
+            "TRUE"
+        );
+        let (keys, dialect) = (
+            list(keys.iter().map(|key| [hex::encode(key)]))?,
+            tx.dialect(),
+        );
+        let sql = LAST[usize::from(dialect == Dialect::Postgres)].text(dialect);
+        let rows = tx
+            .fetch(sql, values![&keys, self.bucket().0, self.cut(), until])
+            .await?;
+        rows.iter().map(LogRow::read).collect()
     }
 
     /// Returns the end of a range from `from` in which no table of any layer has more than `rows`

@@ -21,6 +21,7 @@ const LAST: &str = "the last one";
 fn by(principal: &str, cause: ChangeCause) -> Origin {
     Origin {
         cause,
+        author: None,
         principal: Some(principal.to_owned()),
         source_address: Some(format!("address of {principal}")),
         request_id: Some(format!("request of {principal}")),

@@ -63,7 +63,7 @@ pub(crate) async fn take(metadata: &Metadata, bucket: &str, text: &str) {
 /// Runs the workers until they are idle.
 async fn settle(world: &World) {
     world.metadata.take_due_cuts().await.unwrap();
-    while world.metadata.maintain_history().await.unwrap() > 0 {}
+    while world.metadata.maintain_history(ANY_KEY).await.unwrap() > 0 {}
     while world.metadata.expire_uploads(100).await.unwrap() > 0 {}
     invariants::check(world).await;
 }
@@ -112,10 +112,13 @@ fn conflict<T: std::fmt::Debug>(result: Result<T, MetadataError>) -> MetadataErr
     }
 }
 
+const ANY_KEY: holdfast_metadata::snapshots::RestoreCheck = |_, _, _, _, _| Ok(());
+
 fn restore_of(bucket: &str, point: Point) -> RestoreRequest {
     RestoreRequest {
         bucket: bucket.to_owned(),
-        point,
+        point: Some(point),
+        requester: None,
         prefix: String::new(),
         keep_new: false,
         old_access: false,
@@ -377,10 +380,10 @@ async fn a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone(world
         "a/gone=old a/raced=client"
     );
 
-    let undo = restore_of("b", Point::Snapshot(done.undo_snapshot));
+    let undo = restore_of("b", point(&done.undo_snapshot));
     metadata.start_restore(undo.clone()).await.unwrap();
     assert_eq!(
-        metadata.cancel_restore("b").await.unwrap().state,
+        metadata.cancel_restore("b", None).await.unwrap().state,
         RestoreState::Cancelled
     );
     settle(&world).await;

@@ -17,7 +17,16 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ),
     ("GetUsage", LAGS),
     ("GetFolderUsage", LAGS),
+    ("ListHistory", NEEDS_A_WINDOW),
+    ("SetHistoryWindow", NEEDS_A_WINDOW),
+    ("PreviewRestore", NEEDS_A_WINDOW),
+    ("StartRestore", NEEDS_A_WINDOW),
+    ("GetRestore", NEEDS_A_WINDOW),
+    ("CancelRestore", NEEDS_A_WINDOW),
 ];
+
+const NEEDS_A_WINDOW: &str =
+    "the states in a window depend on when a worker ran: see `tests/console/test_deleted_files.py`";
 const LAGS: &str = "it lags behind the requests: see `tests/operations/test_usage.py`";
 
 /// Returns the AWS name of a request's operation.

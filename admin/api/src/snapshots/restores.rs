@@ -44,13 +44,16 @@ pub struct NewRestore {
 pub struct RestoreView {
     /// The bucket.
     pub bucket: String,
-    /// The snapshot or the time that it goes back to.
+    /// The snapshot or the time that it goes back to. Empty if each deleted key gets its last object back.
     pub point: String,
     /// Only keys that begin with this.
     pub prefix: String,
+    /// Whether an S3 request started it. A `prefix` that is not empty and does not end with `/` is then one key.
+    #[serde(default)]
+    pub is_s3_request: bool,
     /// Whether objects that did not exist then stay.
     pub keep_new: bool,
-    /// The snapshot of the state before it. Restoring that snapshot with the same prefix undoes it.
+    /// The snapshot, or the point in the window, of the state before it. Restoring that with the same prefix undoes it.
     pub undo_snapshot: String,
     /// `running`, `done` or `cancelled`.
     #[cfg_attr(test, schemars(with = "String"))]

@@ -84,12 +84,12 @@ struct Target {
 }
 
 #[derive(Debug, Clone)]
-struct Location {
-    bucket: String,
-    prefix: String,
+pub(crate) struct Location {
+    pub(crate) bucket: String,
+    pub(crate) prefix: String,
 }
 
-fn parse_location(text: &str) -> Result<Location, &'static str> {
+pub(crate) fn parse_location(text: &str) -> Result<Location, &'static str> {
     let path = text.strip_prefix("s3://").unwrap_or(text);
     match path.split_once('/').unwrap_or((path, "")) {
         (bucket, _) if bucket.is_empty() || bucket.contains(':') => {

@@ -37,7 +37,7 @@ pub enum HistoryCommand {
 pub struct SetArgs {
     /// The bucket.
     bucket: String,
-    /// Keep every second of this period readable, such as 7d.
+    /// Keep deleted and overwritten files for this long, such as 7d.
     #[arg(long, group = "setting", value_name = "DURATION|off", value_parser = OrOff::seconds)]
     window: Option<OrOff>,
     /// For this long from now, no key can shorten the window or delete the bucket.

@@ -7,6 +7,7 @@
 //! *fork* is a writable bucket that starts as a past state of another bucket, its *base*.
 
 mod changes;
+pub(crate) mod files;
 pub(crate) mod forks;
 pub(crate) mod history;
 mod named;

@@ -11,6 +11,7 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::snapshots::changes::{DiffEntryView, Difference};
 use holdfast_admin_api::snapshots::restores::{NewRestore, RestoreView};
 use holdfast_admin_api::units::{count, duration};
+use holdfast_model::history::point::SnapshotName;
 use holdfast_model::history::snapshot::RestoreState;
 use holdfast_runtime::time_left;
 
@@ -94,18 +95,11 @@ impl Admin {
             }
         };
         let is_waiting = !args.status && !args.no_wait;
-        let restore = match is_waiting {
-            true => self.await_restore(restore).await?,
-            false => restore,
+        let newest = async || {
+            self.poll_view(|| api::GetRestore::new(bucket).request())
+                .await
         };
-        self.print_value(&restore, describe)?;
-        match restore.state {
-            RestoreState::Cancelled if is_waiting => bail!("the restore was cancelled"),
-            RestoreState::Done if restore.skipped > 0 => {
-                bail!("the restore skipped {}", count(restore.skipped, "key"))
-            }
-            _ => Ok(()),
-        }
+        report_restore(restore, is_waiting.then_some(newest), self.json).await
     }
 
     /// Returns the point to restore, or `None` if the command refers to an existing restore.
@@ -154,32 +148,71 @@ impl Admin {
         }
         Ok(())
     }
+}
 
-    async fn await_restore(&self, mut restore: RestoreView) -> anyhow::Result<RestoreView> {
-        let (bucket, undo) = (restore.bucket.clone(), restore.undo_snapshot.clone());
-        if restore.state == RestoreState::Running && !self.json {
-            eprintln!(
-                "The restore continues if you interrupt this command. To stop it: holdfast admin snapshot restore \
-                 {bucket} --cancel"
+/// Prints a restore, and fails if it skipped keys. With `newest`, which fetches the bucket's newest
+/// restore, it first waits for the end.
+pub(super) async fn report_restore(
+    mut restore: RestoreView,
+    newest: Option<impl AsyncFn() -> anyhow::Result<RestoreView>>,
+    json: bool,
+) -> anyhow::Result<()> {
+    if let Some(newest) = &newest {
+        restore = await_restore(restore, newest, json).await?;
+    }
+    out(&if json {
+        serde_json::to_string(&restore)? + "\n"
+    } else {
+        describe(&restore)
+    })?;
+    match restore.state {
+        RestoreState::Cancelled if newest.is_some() => bail!("the restore was cancelled"),
+        RestoreState::Done if restore.skipped > 0 => {
+            bail!("the restore skipped {}", count(restore.skipped, "key"))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn await_restore(
+    mut restore: RestoreView,
+    newest: impl AsyncFn() -> anyhow::Result<RestoreView>,
+    json: bool,
+) -> anyhow::Result<RestoreView> {
+    let undo = restore.undo_snapshot.clone();
+    if restore.state == RestoreState::Running && !json {
+        let command = command(&restore);
+        eprintln!(
+            "The restore continues if you interrupt this command. To stop it: {command} --cancel"
+        );
+    }
+    let progress = Progress::start(json, "counting changes");
+    while restore.state == RestoreState::Running {
+        if let Some(total) = restore.changes_total {
+            progress.set(Position::new("restoring", restore.changes_done, total));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+        restore = newest().await?;
+        if restore.undo_snapshot != undo {
+            bail!(
+                "the restore has ended and another has started, so its result is unknown. The point {undo} has the \
+                 state before it"
             );
         }
-        let progress = Progress::start(self.json, "counting changes");
-        while restore.state == RestoreState::Running {
-            if let Some(total) = restore.changes_total {
-                progress.set(Position::new("restoring", restore.changes_done, total));
-            }
-            tokio::time::sleep(POLL_EVERY).await;
-            let request = || api::GetRestore::new(&bucket).request();
-            restore = self.poll_view(request).await?;
-            if restore.undo_snapshot != undo {
-                bail!(
-                    "the restore has ended and another has started, so its result is unknown. Snapshot {undo} has \
-                     the state before it"
-                );
-            }
-        }
-        Ok(restore)
     }
+    Ok(restore)
+}
+
+/// Returns the start of the command that follows, cancels or undoes a restore.
+fn command(restore: &RestoreView) -> String {
+    match restore.is_s3_request {
+        true => format!("holdfast history restore {}", url(restore)),
+        false => format!("holdfast admin snapshot restore {}", restore.bucket),
+    }
+}
+
+fn url(restore: &RestoreView) -> String {
+    shell_quoted(&format!("s3://{}/{}", restore.bucket, restore.prefix))
 }
 
 /// Formats a warning about objects whose tags, encryption or ACL changed since the point. It is
@@ -223,16 +256,19 @@ fn scope(bucket: &str, prefix: &str) -> String {
 }
 
 fn describe(restore: &RestoreView) -> String {
-    let (bucket, undo) = (&restore.bucket, &restore.undo_snapshot);
+    let (command, undo) = (command(restore), &restore.undo_snapshot);
+    let what = match (restore.is_s3_request, restore.point.as_str()) {
+        (true, "") => format!("the deleted files of {}", url(restore)),
+        (true, point) => format!("{} to {point}", url(restore)),
+        (false, point) => format!("{} to {point}", scope(&restore.bucket, &restore.prefix)),
+    };
     let state = match restore.state {
         RestoreState::Running => format!("running, {}", position(restore, now_ms())),
         RestoreState::Done => "done".to_owned(),
         RestoreState::Cancelled => "cancelled".to_owned(),
     };
     let mut text = format!(
-        "restore of {} to {}, started {}: {state}\n{} restored, {} deleted, {} skipped\n",
-        scope(bucket, &restore.prefix),
-        restore.point,
+        "restore of {what}, started {}: {state}\n{} restored, {} deleted, {} skipped\n",
         time(restore.started_ms),
         restore.restored,
         restore.deleted,
@@ -252,16 +288,18 @@ fn describe(restore: &RestoreView) -> String {
         text += &format!("  and {unlisted} more\n");
     }
     if restore.state == RestoreState::Running {
-        text += &format!("To follow it: holdfast admin snapshot restore {bucket} --wait\n");
+        text += &format!("To follow it: {command} --wait\n");
     }
-    let prefix = match restore.prefix.as_str() {
-        "" => String::new(),
-        prefix => format!(" --prefix={}", shell_quoted(prefix)),
+    let point = match restore.prefix.as_str() {
+        _ if restore.is_s3_request => format!("--to {undo}"),
+        "" => undo.clone(),
+        prefix => format!("{undo} --prefix={}", shell_quoted(prefix)),
     };
-    text + &format!(
-        "To undo it: holdfast admin snapshot restore {bucket} {undo}{prefix} --yes\n\
-         Snapshot {undo} keeps the replaced objects until you delete it.\n"
-    )
+    text += &format!("To undo it: {command} {point} --yes\n");
+    if SnapshotName::parse(undo).is_ok() {
+        text += &format!("Snapshot {undo} keeps the replaced objects until you delete it.\n");
+    }
+    text
 }
 
 /// Formats the progress, such as `25 %, about 3 min left`.
@@ -293,6 +331,7 @@ mod tests {
             bucket: "films".to_owned(),
             point: "v1".to_owned(),
             prefix: "raw cuts/".to_owned(),
+            is_s3_request: false,
             keep_new: true,
             undo_snapshot: "undo-1".to_owned(),
             state: RestoreState::Done,

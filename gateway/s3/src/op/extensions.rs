@@ -2,6 +2,7 @@
 
 pub mod get_objects;
 pub mod group;
+pub mod history;
 pub mod pin;
 pub mod snapshot;
 pub mod usage;

@@ -39,6 +39,7 @@ pub use condition::*;
 pub use encryption::*;
 pub use extensions::get_objects::*;
 pub use extensions::group::*;
+pub use extensions::history::*;
 pub use extensions::pin::*;
 pub use extensions::snapshot::*;
 pub use extensions::usage::*;

@@ -48,6 +48,7 @@ fn base_query(entry: &'static Entry) -> Vec<(&'static str, &'static str)> {
         "list-type" => "2",
         "partNumber" => "1",
         "uploadId" => "u1",
+        "x-holdfast-history-window" => "off",
         "x-holdfast-snapshot" | "x-holdfast-snapshot-delete" => "v1",
         _ if entry.name.ends_with("Group") && entry.name != "CreateGroup" => {
             "0123456789abcdef0123456789abcdef"

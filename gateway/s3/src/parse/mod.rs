@@ -9,6 +9,7 @@ mod conditions;
 mod configuration;
 mod encryption;
 mod group;
+mod history;
 mod list;
 mod multipart;
 mod object;

@@ -64,6 +64,14 @@ pub fn document(text: String) -> Response<ResponseBody> {
     response
 }
 
+/// A 200 response with a JSON document, which some of Holdfast's own operations have.
+pub fn json(value: &impl serde::Serialize) -> Response<ResponseBody> {
+    let mut response =
+        document(serde_json::to_string(value).expect("an output's maps have text keys"));
+    response.headers_mut().put(CONTENT_TYPE, "application/json");
+    response
+}
+
 /// The response of CreateBucket.
 pub fn create_bucket(output: &CreateBucketOutput) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);

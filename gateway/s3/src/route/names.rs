@@ -82,6 +82,7 @@ pub(super) fn unsupported_parameter<'q>(
             // unsigned, because SDKs sign their requests.
             || (is_read && level == Level::Object && (name.is_empty() || name.bytes().any(|b| b.is_ascii_digit()) || !is_signed(head)))
             || (matches!(name, "region" | "expires-seconds") && (query.has("x-holdfast-pin") || query.has("x-holdfast-pin-delete")))
+            || (matches!(name, "path" | "keep-new") && (query.has("x-holdfast-restore") || query.has("x-holdfast-restore-cancel")))
             // MinIO's ListenBucketNotification, which gets a specific error after routing.
             || (is_read && lower == "suffix" && query.has("events"))
             // An application may add its own parameter to a presigned upload URL. This is allowed

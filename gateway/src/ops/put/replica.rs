@@ -13,7 +13,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::Published;
-use holdfast_metadata::model::{Bucket, Version, VersionId};
+use holdfast_metadata::model::{Bucket, ChangeCause, Version, VersionId};
 use holdfast_metadata::objects::foreign::{Arrival, Foreign, ForeignWrite};
 use holdfast_metadata::regions::Replication;
 use holdfast_s3::error::S3Error;
@@ -88,6 +88,7 @@ impl Handler {
             S3Error::invalid_argument(message, REPLICA.as_str(), text)
         })?;
         self.mode = WriteMode::Foreign(Arc::new(replica));
+        self.origin.cause = ChangeCause::Replication;
         Ok(self)
     }
 

@@ -90,10 +90,13 @@ pub enum Point {
     /// has the data of every object. It advances every few seconds, so S3 clients can read it only
     /// after it is saved as a named snapshot.
     SafeIn(Region),
+    /// A state in the history window, by the number of its cut. A key's history names these,
+    /// because not every cut is the newest at some whole second.
+    Cut(u64),
 }
 
 impl Point {
-    /// Parses a snapshot's name, `@REGION`, or a time as `20261226t091500z` or by RFC 3339.
+    /// Parses a snapshot's name, `@REGION`, `cut.NUMBER`, or a time as `20261226t091500z` or by RFC 3339.
     ///
     /// # Errors
     /// `Invalid`.
@@ -106,6 +109,9 @@ impl Point {
                 ))
             };
             return Region::parse(region).map(Self::SafeIn).map_err(invalid);
+        }
+        if let Some(Ok(number @ 1..)) = text.strip_prefix("cut.").map(str::parse::<i64>) {
+            return Ok(Self::Cut(number.unsigned_abs()));
         }
         let time = if looks_like_time(&lower) {
             let format = format_description!("[year][month][day]t[hour][minute][second]z");
@@ -150,6 +156,7 @@ impl fmt::Display for Point {
         match self {
             Self::Snapshot(name) => name.fmt(f),
             Self::SafeIn(region) => write!(f, "@{region}"),
+            Self::Cut(number) => write!(f, "cut.{number}"),
             Self::Moment(seconds) => f.write_str(&compact_time(seconds.saturating_mul(1000))),
         }
     }
@@ -207,6 +214,8 @@ mod tests {
             "-a",
             "a-",
             "a.b",
+            "cut.0",
+            "cut.9223372036854775808",
             "20261326t091500z",
             "2026-12-26T09:15:00",
             &"a".repeat(49),

@@ -120,6 +120,8 @@ pub(crate) struct KeyChange<'c> {
     pub(super) checksummed_json: String,
     /// A [`RemovedLock`] as JSON.
     pub(super) removed_lock: Option<String>,
+    /// The change as the key's history shows it, as JSON. `None` in a bucket without history.
+    pub(super) recorded: Option<String>,
     /// The version that the change removes, and what happens to its bytes.
     removed: Option<(Unlocked, Disposal)>,
     classes: Option<(ClassChange, Uuid)>,
@@ -199,7 +201,9 @@ impl<'c> KeyChange<'c> {
             }
             Kind::Hide(_) | Kind::Lock(..) | Kind::SourceLock(..) => {}
         }
+        let recorded = (bucket.mode.has_history()).then(|| effects::recorded(&target, kind));
         Ok(Self {
+            recorded: recorded.flatten().as_ref().map(json).transpose()?,
             target,
             kind,
             cut: AfterCut::Newest,

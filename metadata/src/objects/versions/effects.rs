@@ -9,13 +9,15 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use holdfast_model::history::log::Action;
+
 use super::Edit::{Acl, Class, SourceTags, Tags};
 use super::Kind::{
     Adopt, Hide, Inherit, Lock, Remove, Reorder, Retract, SourceLock, Update, Write,
 };
 use super::dating::LifecycleSchedule;
 use super::write::WriteTarget;
-use super::{Edit, KeyChange, Position, rows};
+use super::{Edit, KeyChange, Kind, Position, rows};
 use crate::buckets::quota::Growth;
 use crate::error::Result;
 use crate::imports::overrides;
@@ -24,6 +26,7 @@ use crate::objects::heads;
 use crate::regions::copying::table::CopyPlan;
 use crate::regions::destinations::Candidate;
 use crate::regions::{CopyPriority, StoredBytes, copying, fallbacks};
+use crate::snapshots::log::RecordedChange;
 use crate::snapshots::undo_log;
 use crate::sql::{Statement, Tx, values};
 
@@ -113,7 +116,8 @@ impl KeyChange<'_> {
             Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
             Adopt(_, Position::Current(_)) => return None,
         };
-        undo_log::record(&self.target, visible, self.cut, self.target.head.changed_ms)
+        let change = (self.target.head.changed_ms, self.recorded.as_deref());
+        undo_log::record(&self.target, visible, self.cut, change)
     }
 
     /// Builds the change log row, which feeds notifications, change feeds and links.
@@ -282,6 +286,44 @@ impl KeyChange<'_> {
             Update(_, Acl(_)) | Lock(..) | SourceLock(..) | Reorder(_) => Ok(()),
         }
     }
+}
+
+/// Describes a change for the key's history, which has it only if the undo log records it.
+pub(super) fn recorded(target: &WriteTarget<'_>, kind: Kind<'_>) -> Option<RecordedChange> {
+    let (action, logged, uid, size) = match kind {
+        Write(new, ..) if new.is_marker => (Action::Deleted, Some(new.logged), Some(new.uid), None),
+        Write(new, ..) => (
+            Action::Written,
+            Some(new.logged),
+            Some(new.uid),
+            Some(new.size),
+        ),
+        Remove(old, _, logged) => {
+            let action = match target.bucket.versioning {
+                Versioning::Unversioned => Action::Deleted,
+                Versioning::Enabled | Versioning::Suspended if old.is_marker => {
+                    Action::MarkerDeleted
+                }
+                Versioning::Enabled | Versioning::Suspended => Action::VersionDeleted,
+            };
+            (action, Some(logged), None, None)
+        }
+        Update(_, Tags(.., logged)) => (Action::Changed, Some(logged), None, None),
+        Update(_, Class(..)) => {
+            let (event, origin) = (ChangeEvent::Transition, None);
+            (Action::Changed, Some(Logged { event, origin }), None, None)
+        }
+        Update(_, Acl(_)) => (Action::Changed, None, None, None),
+        Retract(_) | Hide(_) | Adopt(..) | Inherit(_) | Reorder(_) => return None,
+        Update(_, SourceTags(..)) | Lock(..) | SourceLock(..) => return None,
+    };
+    Some(RecordedChange::new(
+        target.head.changed_ms,
+        action,
+        logged,
+        uid,
+        size,
+    ))
 }
 
 /// Returns the copies that become necessary when a version's attributes change to `new`. These go

@@ -10,10 +10,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::error::Result;
-use crate::model::Version;
+use crate::model::{BucketId, Version};
 use crate::objects::listing::scan::{Scan, successor};
 use crate::objects::listing::visible_from;
 use crate::objects::lookup::versions::{is_visible, version_columns};
+use crate::placement::reencode::queries::end_of;
 use crate::snapshots::view::{PRESENT, View};
 use crate::sql::{Reads, Statement, Tx, values};
 
@@ -142,4 +143,70 @@ pub(crate) async fn candidates(
         name,
     };
     Ok(Some(entries.into_iter().map(candidate).collect()))
+}
+
+/// Returns up to `limit` keys below `prefix` that have rows in `history`, from `from` on. With
+/// `by_folder`, it returns only the first such key of each subfolder.
+pub(crate) async fn keys_in_history(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    (prefix, from): (&[u8], &[u8]),
+    by_folder: bool,
+    limit: usize,
+) -> Result<Vec<Vec<u8>>> {
+    // No key contains the byte 0xFE, because keys are UTF-8.
+    let [delimiter, behind]: [&[u8]; 2] = if by_folder {
+        [b"/", b"0"]
+    } else {
+        [b"\xfe", b"\xff"]
+    };
+    let sql = tx.dialect().pick(
+        skip_scan!(in_history, after_entry_on_sqlite),
+        skip_scan!(in_history, after_entry_on_postgres),
+    );
+    let (from, rest, end) = (from.max(prefix), prefix.len() + 1, end_of(prefix));
+    let rows = tx
+        .fetch(
+            sql,
+            values![bucket.0, from, rest, delimiter, behind, limit, &end],
+        )
+        .await?;
+    rows.iter().map(|row| row.bytes(0)).collect()
+}
+
+/// Returns a key for each of these folders that has no object now, but had one from `cut` on.
+pub(crate) async fn keys_of_deleted_folders(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    folders: &[Vec<u8>],
+    cut: u64,
+) -> Result<Vec<Vec<u8>>> {
+    // The range is empty if the folder has a visible object, so that its rows are not read.
+    macro_rules! first_deleted {
+        ($visible:ident) => {
+            concat!(
+                "SELECT key FROM history WHERE bucket_id = $1 AND key >= $2 AND key < CASE WHEN ",
+                $visible!("$2"),
+                " < $3 THEN $2 ELSE $3 END AND cut + 0 >= $4 AND uid IS NOT NULL ORDER BY key, cut LIMIT 1"
+            )
+        };
+    }
+    if folders.is_empty() {
+        return Ok(Vec::new());
+    }
+    let sql = tx.dialect().pick(
+        first_deleted!(visible_on_sqlite),
+        first_deleted!(visible_on_postgres),
+    );
+    let (ends, mut reads) = (
+        Vec::from_iter(folders.iter().map(|it| end_of(it))),
+        Reads::new(),
+    );
+    let mut handles = Vec::new();
+    for (folder, end) in folders.iter().zip(&ends) {
+        handles.push(reads.add(Statement::new(sql, values![bucket.0, folder, end, cut])));
+    }
+    let mut rows = tx.fetch_batch(&reads).await?;
+    let found = handles.into_iter().filter_map(|it| rows.row(it));
+    found.map(|row| row.bytes(0)).collect()
 }

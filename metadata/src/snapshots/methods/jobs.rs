@@ -18,7 +18,7 @@ use crate::snapshots::kept::CheckKeptVersions;
 use crate::snapshots::prune::{self, Prune};
 use crate::snapshots::restore;
 use crate::snapshots::review::{self, Work, update_flags};
-use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
+use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreCheck, RestoreRequest, copies};
 
 /// Number of buckets that are processed concurrently, because the database may be distant.
 const BUCKETS_AT_ONCE: usize = 4;
@@ -32,8 +32,33 @@ impl Metadata {
     /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn start_restore(&self, request: RestoreRequest) -> Result<Restore> {
+        // A worker of release 0.23.0 would run it on a prefix, and without checking any right.
+        if request.requester.is_some() && !self.is_upgraded().await? {
+            let message = "restores by S3 requests work once every process of the cluster is upgraded: until then, \
+                           an administrator can run `holdfast admin snapshot restore`";
+            return Err(MetadataError::Conflict(message.to_owned()));
+        }
+        self.check_mirror(&self.bucket(&request.bucket).await?)
+            .await?;
         let (undo, restore) = self.run(request).await?;
         self.confirm_cuts(vec![undo]).await.map(|()| restore)
+    }
+
+    /// Refuses to restore a bucket that *mirrors* (sends its changes back to the source of its
+    /// import), while a region is down or objects are lost. The source may then have the only copy
+    /// of an object, and the mirror would overwrite it.
+    async fn check_mirror(&self, bucket: &Bucket) -> Result<()> {
+        let routes = self.routes(Some(bucket.id)).await?;
+        if routes.iter().any(|it| it.plan.is_mirror())
+            && (!self.regions_down().await?.is_empty() || self.count_lost_versions().await? > 0)
+        {
+            return Err(MetadataError::Conflict(format!(
+                "a region is declared down or objects were lost with one, and the mirror of bucket {0} would replace \
+                 their copies at the source: run `holdfast admin import stop {0}` first, and keep the source",
+                bucket.name
+            )));
+        }
+        Ok(())
     }
 
     /// Creates the bucket `name`, which the caller has validated, as `base` was at a point.
@@ -114,18 +139,19 @@ impl Metadata {
 
     /// Runs one step of the history worker: a bounded part of each pending review, pruning,
     /// restore, change of a fork and copy to a region. Returns how many of them made progress.
+    /// `check` authorizes the keys of the restores that S3 requests started.
     ///
     /// # Errors
     /// The first error, and only if nothing made progress, so that one damaged bucket does not stop
     /// the others.
     #[boxed]
-    pub async fn maintain_history(&self) -> Result<usize> {
+    pub async fn maintain_history(&self, check: RestoreCheck) -> Result<usize> {
         let mut by_bucket = BTreeMap::<_, Vec<_>>::new();
         for (work, bucket) in run_query!(self.reader, review::pending())? {
             by_bucket.entry(bucket).or_default().push(work);
         }
         let outcomes = stream::iter(by_bucket)
-            .map(|(bucket, works)| self.work_sequentially(bucket, works))
+            .map(|(bucket, works)| self.work_sequentially(bucket, works, check))
             .buffer_unordered(BUCKETS_AT_ONCE);
         let (mut done, mut failure) = (0, None);
         for outcome in outcomes.concat().await {
@@ -140,10 +166,15 @@ impl Metadata {
 
     /// Runs a bucket's work sequentially. Pruning first waits for running writes, which may still
     /// add rows for the dropped cuts. A concurrent review could drop another cut after that wait.
-    async fn work_sequentially(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
+    async fn work_sequentially(
+        &self,
+        bucket: BucketId,
+        works: Vec<Work>,
+        check: RestoreCheck,
+    ) -> Vec<Result<bool>> {
         let mut outcomes = Vec::new();
         for work in works {
-            let outcome = self.do_history_work(work, bucket).await;
+            let outcome = self.do_history_work(work, bucket, check).await;
             let is_fatal = outcome.as_ref().is_err_and(stops_all_work);
             outcomes.push(outcome);
             if is_fatal {
@@ -153,7 +184,12 @@ impl Metadata {
         outcomes
     }
 
-    async fn do_history_work(&self, work: Work, bucket: BucketId) -> Result<bool> {
+    async fn do_history_work(
+        &self,
+        work: Work,
+        bucket: BucketId,
+        check: RestoreCheck,
+    ) -> Result<bool> {
         match work {
             Work::Review => {
                 if self.review_history(bucket).await? {
@@ -168,7 +204,15 @@ impl Metadata {
             }
             Work::CheckKeptVersions => self.run(CheckKeptVersions(bucket)).await?,
             Work::Restore => match run_query!(self.snapshot, restore::plan(bucket))? {
-                Some(step) => self.run(step).await?,
+                Some(mut step) => {
+                    if let Some(it) = step.requester() {
+                        let context = self
+                            .load_context(Some(&it.access_key), Some(&it.bucket))
+                            .await?;
+                        step.authorize(&context, check, self.now_ms());
+                    }
+                    self.run(step).await?;
+                }
                 None => return Ok(false),
             },
             Work::Fork => match run_query!(self.snapshot, forks::plan(bucket))? {

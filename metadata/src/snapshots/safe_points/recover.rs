@@ -593,7 +593,7 @@ impl RecoveryStep {
             false => versions::by_uid(&old.uid),
         };
         let origin = Origin {
-            cause: ChangeCause::Copy,
+            cause: ChangeCause::Restore,
             principal: self.principal.clone(),
             ..Origin::default()
         };

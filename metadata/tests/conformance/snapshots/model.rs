@@ -154,7 +154,7 @@ impl Run<'_> {
             (26..28, _) if metadata.bucket(&bucket).await.unwrap().mode.is_fork() => {
                 metadata.detach_fork(&bucket).await.unwrap()
             }
-            (28..38, _) => drop(metadata.maintain_history().await.unwrap()),
+            (28..38, _) => drop(metadata.maintain_history(super::ANY_KEY).await.unwrap()),
             (_, snapshot) => self.write(&bucket, snapshot).await,
         }
     }
@@ -326,7 +326,7 @@ impl Run<'_> {
         let model = self.model(name);
         model
             .snapshots
-            .insert(done.undo_snapshot.to_string(), model.now.clone());
+            .insert(done.undo_snapshot, model.now.clone());
         model.now.retain(|key, _| !key.starts_with(prefix));
         model
             .now

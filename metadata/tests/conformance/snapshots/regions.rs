@@ -90,7 +90,7 @@ fn a_snapshot_is_complete_in_a_region_when_all_its_bytes_are_and_is_restored_fro
         assert_eq!((done.restored, done.deleted, done.skipped), (1, 1, 0));
         assert_eq!(shown(&other.0, "b", None).await, "a=1 b=2");
         assert_eq!(other.0.count_lost_versions().await.unwrap(), 0);
-        let undo = Point::Snapshot(done.undo_snapshot);
+        let undo = Point::parse(&done.undo_snapshot).unwrap();
         let lost = other
             .0
             .find_at(&bucket, Some(&undo), b"c", Some(0), Detail::Plain)

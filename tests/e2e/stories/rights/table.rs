@@ -19,6 +19,8 @@ pub(super) enum Precondition {
     Group,
     /// The object `old` in the snapshot `{snapshot}`. No snapshot has the name `{unused}`.
     Snapshot,
+    /// That snapshot, and a restore of `old` that is running or not.
+    Restore { is_running: bool },
 }
 
 /// A request. `{bucket}`, `{guest}` and the names that [`Precondition`] defines are replaced in all
@@ -317,6 +319,7 @@ fn lists_of_keys() -> Vec<Row> {
 fn history() -> Vec<Row> {
     const AS_OF: &[(&str, &str)] = &[("x-holdfast-as-of", "{snapshot}")];
     let row = given(Precondition::Snapshot);
+    let [idle, running] = [false, true].map(|is_running| given(Precondition::Restore { is_running }));
     vec![
         row("CreateSnapshot", "POST ?x-holdfast-snapshot={unused}", 200, "holdfast:CreateSnapshot"),
         row("ListSnapshots", "GET ?x-holdfast-snapshots", 200, "holdfast:ListSnapshots"),
@@ -327,6 +330,15 @@ fn history() -> Vec<Row> {
         row("CreatePin", "POST ?x-holdfast-pin", 400, "holdfast:PinObjects ListBucket"),
         row("ListPins", "GET ?x-holdfast-pin", 200, "holdfast:PinObjects ListBucket"),
         row("DeletePin", "POST ?x-holdfast-pin-delete", 404, "holdfast:PinObjects ListBucket"),
+
+        row("ListHistory", "GET ?x-holdfast-history&path=old", 200, "holdfast:ReadHistory ListBucket"),
+        row("SetHistoryWindow", "POST ?x-holdfast-history-window=60", 204, "holdfast:SetHistoryWindow"),
+        row("PreviewRestore", "GET ?x-holdfast-restore-preview={snapshot}", 200, "holdfast:ReadHistory ListBucket"),
+        row("GetRestore", "GET ?x-holdfast-restore", 200, "holdfast:ReadHistory ListBucket"),
+        // The bucket has no window, so the restore takes a snapshot.
+        idle("StartRestore", "POST ?x-holdfast-restore={snapshot}&path=old", 200,
+            "holdfast:ReadHistory ListBucket PutObject@old holdfast:CreateSnapshot"),
+        running("CancelRestore", "POST ?x-holdfast-restore-cancel&path=old", 200, "holdfast:ReadHistory ListBucket PutObject@old"),
 
         row("GetObject", "GET /old", 200, "GetObject@old holdfast:ReadHistory@old").headers(AS_OF),
         row("ListObjectVersions", "GET ?versions", 200, "ListBucketVersions holdfast:ReadHistory").headers(AS_OF),

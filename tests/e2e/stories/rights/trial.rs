@@ -167,8 +167,10 @@ impl<'a> Trial<'a> {
         self.expect(outsider, admin, "a named account's user with s3:*");
 
         self.set_bucket_policy(allow, &json!("*"));
+        // A restore has the rights of a key, which an anonymous request lacks.
+        let needs_key = matches!(self.row.operation, "PreviewRestore" | "StartRestore");
         self.expect(
-            outsider,
+            if needs_key { Denied } else { outsider },
             &stage.anonymous,
             "anonymous, with everyone allowed",
         );
@@ -280,6 +282,12 @@ impl<'a> Trial<'a> {
             headers.push(("x-amz-object-ownership", "ObjectWriter"));
         }
         self.stage.create_open_bucket(&self.bucket, &headers);
+        if matches!(self.row.given, Precondition::Restore { .. }) {
+            // A restore then runs until it is cancelled.
+            self.stage
+                .server
+                .admin_does(&["worker", "pause", "history"]);
+        }
         if self.row.operation.starts_with("GetBucketPolicy") {
             let unused = deny("s3:GetObject", &format!("arn:aws:s3:::{}/x", self.bucket));
             let unused = with(unused, "Principal", json!("*"));
@@ -309,6 +317,18 @@ impl<'a> Trial<'a> {
             Precondition::Snapshot => {
                 self.put_object(&[]);
                 self.take_snapshot();
+            }
+            Precondition::Restore { is_running } => {
+                self.put_object(&[]);
+                self.take_snapshot();
+                let call = || Call::new("POST", &path).query("path", "old");
+                drop(root.send(&call().flag("x-holdfast-restore-cancel")));
+                if is_running {
+                    root.expect(
+                        200,
+                        &call().query("x-holdfast-restore", &self.fill("{snapshot}")),
+                    );
+                }
             }
         }
     }

@@ -142,6 +142,8 @@ changes!(PutObjectTaggingInput, PutObjectAclInput, PutObjectRetentionInput, PutO
 // The keys of an atomic group were copied from the base when its writes were staged.
 changes!(CreateMultipartUploadInput, UploadPartInput, UploadPartCopyInput, AbortMultipartUploadInput,
     CreateGroupInput, GroupInput => |_| None);
+// A restore changes only keys that were written before, which a fork has copied already.
+changes!(HistoryInput, HistoryWindowInput => |_| None);
 changes!(BucketInput, CreateBucketInput, DeleteBucketInput, PutBucketAclInput, PutBucketCorsInput,
     PutBucketEncryptionInput, PutBucketLifecycleInput, PutBucketNotificationConfigurationInput,
     PutBucketOwnershipControlsInput, PutBucketPolicyInput, PutBucketReplicationInput, PutBucketTaggingInput,

@@ -1,0 +1,245 @@
+//! The requests for a bucket's *history window*, which keeps deleted and overwritten files:
+//! ListHistory, SetHistoryWindow, and those that preview, start, show and cancel a restore.
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::model::Origin;
+use holdfast_metadata::snapshots::{
+    DiffCursor, DiffEntry, ENCRYPTED_SINCE, HistoryError, Requester, RestoreRequest,
+    loses_encryption,
+};
+use holdfast_model::history::log::{Author, is_folder};
+use holdfast_model::history::restore::PlannedKey;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    GetRestoreOutput, HistoryInput, HistoryPage, HistoryWindowInput, OperationKind, Restore,
+    RestorePreview,
+};
+
+use crate::access::history as access;
+use crate::ops::Handler;
+use crate::ops::error::Target;
+
+impl Handler {
+    pub(crate) async fn list_history(&self, input: &HistoryInput) -> Result<HistoryPage, S3Error> {
+        let (context, failed) = (
+            self.bucket_context(&input.bucket).await?,
+            failure(&input.bucket),
+        );
+        let (request, bucket, path) = (&self.request, &context.bucket, input.path.as_str());
+        let mut page = if is_folder(path) {
+            let from = cursor(input)?;
+            self.metadata
+                .deleted_keys(bucket, path.as_bytes(), input.by_folder, &from)
+                .await
+        } else {
+            access::check_history_of(request, &context, path)?;
+            let with_versions =
+                access::may_list(request, OperationKind::ListObjectVersions, &context, path);
+            self.metadata
+                .key_history(bucket, path.as_bytes(), with_versions)
+                .await
+        }
+        .map_err(&failed)?;
+        page.entries.retain_mut(|entry| {
+            let is_allowed = access::check_history_of(request, &context, &entry.key).is_ok();
+            // A caller may be allowed to see a folder's name, but not the file that represents it.
+            if let Some(folder) = &entry.folder
+                && !(is_allowed
+                    && access::may_list(request, OperationKind::ListObjects, &context, &entry.key))
+            {
+                (entry.key, entry.event.author, entry.event.size) = (folder.clone(), None, None);
+            }
+            entry.event.author = entry
+                .event
+                .author
+                .take()
+                .map(|it| self.shown_author(it, &context));
+            is_allowed || entry.folder.is_some()
+        });
+        let history = self.metadata.history(bucket).await.map_err(failed)?;
+        (page.window_seconds, page.window_from_ms) =
+            (history.settings.window_seconds, history.window_from_ms);
+        Ok(page)
+    }
+
+    /// Hides an author's name from other accounts. The bucket's owner learns the account, which is
+    /// what its policy or ACL admitted.
+    fn shown_author(&self, author: Author, bucket: &BucketContext) -> Author {
+        let reader = self.request.identity().map(|it| it.account.id);
+        match author.account {
+            Some(account) if reader.is_none_or(|it| it.to_string() != account) => {
+                let account = (reader == Some(bucket.access.owner.id)).then_some(account);
+                let name = account.as_ref().map_or_else(
+                    || "another account".to_owned(),
+                    |it| format!("account {it}"),
+                );
+                Author { account, name }
+            }
+            _ => author,
+        }
+    }
+
+    pub(crate) async fn set_history_window(
+        &self,
+        input: HistoryWindowInput,
+    ) -> Result<(), S3Error> {
+        let (context, failed) = (
+            self.bucket_context(&input.bucket).await?,
+            failure(&input.bucket),
+        );
+        self.request
+            .trail
+            .argument("window_seconds", input.seconds.into());
+        let old = self
+            .metadata
+            .history(&context.bucket)
+            .await
+            .map_err(&failed)?
+            .settings;
+        // This destroys history, so it needs the right that no bucket policy can grant.
+        if input.seconds < old.window_seconds {
+            access::authorize_also(&self.request, OperationKind::DeleteSnapshot, &context)?;
+        }
+        let mut new = old.clone();
+        new.window_seconds = input.seconds;
+        // An expired lock ends with its window. The metadata refuses to end any other.
+        new.window_locked_until_ms
+            .take_if(|_| input.seconds.is_none());
+        self.metadata
+            .set_history(&context.bucket.name, new, Some(old))
+            .await
+            .map_err(failed)
+    }
+
+    pub(crate) async fn preview_restore(
+        &self,
+        input: &HistoryInput,
+    ) -> Result<RestorePreview, S3Error> {
+        let context = self.bucket_context(&input.bucket).await?;
+        let (identity, requester) = access::requester(&self.request, &context)?;
+        let (restore, from) = (
+            restore_request(input, requester.clone(), Origin::default()),
+            cursor(input)?,
+        );
+        let page = self
+            .metadata
+            .preview_restore(&context.bucket, &restore, &from)
+            .await;
+        let (page, now_ms) = (
+            page.map_err(failure(&input.bucket))?,
+            self.metadata.now_ms(),
+        );
+        let planned = |entry: &DiffEntry| {
+            let mut both = entry.from.iter().zip(&entry.to);
+            let is_weaker =
+                both.any(|(from, to)| loses_encryption(&from.attributes, &to.attributes));
+            let denial =
+                access::check_restored_key(identity, &context, &requester, now_ms, entry).err();
+            PlannedKey {
+                key: String::from_utf8_lossy(&entry.key).into_owned(),
+                restored_size: entry.from.as_ref().map(|it| it.size),
+                current_size: entry.to.as_ref().map(|it| it.size),
+                skipped: denial.or_else(|| is_weaker.then(|| ENCRYPTED_SINCE.to_owned())),
+            }
+        };
+        Ok(RestorePreview {
+            entries: page.entries.iter().map(planned).collect(),
+            next: page.next.map(|it| it.to_string()),
+        })
+    }
+
+    pub(crate) async fn start_restore(&self, input: HistoryInput) -> Result<Restore, S3Error> {
+        let (context, failed) = (
+            self.bucket_context(&input.bucket).await?,
+            failure(&input.bucket),
+        );
+        let (_, requester) = access::requester(&self.request, &context)?;
+        access::authorize_restore_of(&self.request, &context, &input.path)?;
+        let history = self
+            .metadata
+            .history(&context.bucket)
+            .await
+            .map_err(&failed)?;
+        // Without a window, the restore takes a snapshot so that it can be undone.
+        if history.settings.window_seconds.is_none() && input.point.is_some() {
+            access::authorize_also(&self.request, OperationKind::CreateSnapshot, &context)?;
+        }
+        let restore = restore_request(&input, requester, self.origin.clone());
+        let restore = self.metadata.start_restore(restore).await.map_err(failed)?;
+        let (trail, point) = (&self.request.trail, restore.point.as_str());
+        trail.argument("path", input.path.into());
+        trail.argument("point", point.into());
+        Ok(restore)
+    }
+
+    pub(crate) async fn get_restore(
+        &self,
+        input: &HistoryInput,
+    ) -> Result<GetRestoreOutput, S3Error> {
+        let bucket = self.bucket_context(&input.bucket).await?.bucket.id;
+        let newest = self
+            .metadata
+            .newest_restore(bucket)
+            .await
+            .map_err(failure(&input.bucket))?;
+        // The report names keys, and the caller is known to be allowed to list only the path.
+        Ok(newest.filter(|it| match is_folder(&input.path) {
+            true => it.prefix.starts_with(&input.path),
+            false => it.is_s3_request && it.prefix == input.path,
+        }))
+    }
+
+    pub(crate) async fn cancel_restore(&self, input: HistoryInput) -> Result<Restore, S3Error> {
+        let context = self.bucket_context(&input.bucket).await?;
+        access::authorize_restore_of(&self.request, &context, &input.path)?;
+        let Some(restore) = self
+            .get_restore(&input)
+            .await?
+            .filter(|it| it.is_s3_request)
+        else {
+            let message = "No restore of this path is running, or an administrator started it.";
+            return Err(S3Error::message(ErrorCode::InvalidBucketState, message));
+        };
+        let cancelled = self
+            .metadata
+            .cancel_restore(&context.bucket.name, Some(restore.undo_snapshot));
+        cancelled.await.map_err(failure(&input.bucket))
+    }
+}
+
+fn restore_request(input: &HistoryInput, requester: Requester, origin: Origin) -> RestoreRequest {
+    RestoreRequest {
+        bucket: requester.bucket.clone(),
+        point: input.point.clone(),
+        prefix: input.path.clone(),
+        keep_new: input.keep_new || input.point.is_none(),
+        old_access: false,
+        origin,
+        requester: Some(requester),
+    }
+}
+
+fn cursor(input: &HistoryInput) -> Result<DiffCursor, S3Error> {
+    let parse = |token: &str| {
+        let message = "The continuation token provided is incorrect";
+        DiffCursor::parse(token)
+            .map_err(|_| S3Error::invalid_argument(message, "continuation-token", token))
+    };
+    input
+        .continuation
+        .as_deref()
+        .map_or(Ok(DiffCursor::default()), parse)
+}
+
+/// Returns the conversion of metadata errors. Unlike in an alias, an unknown point is no missing
+/// bucket here.
+fn failure(bucket: &BucketName) -> impl Fn(MetadataError) -> S3Error {
+    move |error| match error {
+        MetadataError::History(HistoryError::OutsideWindow(message)) => {
+            S3Error::invalid_request(message)
+        }
+        other => Target::bucket(bucket).snapshot_error(other),
+    }
+}

@@ -1,0 +1,329 @@
+//! Reads the history of a file, and the deleted files of a folder, from the rows of the undo log
+//! that are in the bucket's *window*.
+//!
+//! A row has a key's object at a *cut*, a consistent state of the bucket, and the changes of the key
+//! until the next cut. An object that was replaced before any cut saw it has an event, but can't be
+//! restored.
+//!
+//! A process of release 0.23.0 records no change, even in a row that has others. So the objects
+//! decide what happened: a write or deletion without a recorded change is listed without an author.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use holdfast_metadata_macros::query;
+use holdfast_model::history::log::{Action, Cause, Event, HistoryEntry, HistoryPage};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::histories::HistoryRow;
+use super::listing::folders::{keys_in_history, keys_of_deleted_folders};
+use super::undo_log::history_columns;
+use super::view::{PRESENT, View};
+use super::{DiffCursor, Point, paths};
+use crate::error::Result;
+use crate::model::{Bucket, ChangeCause, ChangeEvent, Logged, Version, Versioning};
+use crate::objects::listing::scan::MAX_PAGE;
+use crate::objects::lookup::versions::{self, version_columns};
+use crate::sql::{Row, Tx, values};
+
+/// A change as a row of `history` stores it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RecordedChange {
+    #[serde(flatten)]
+    event: Event,
+    /// The version or delete marker that it created.
+    uid: Option<Uuid>,
+}
+
+impl RecordedChange {
+    pub(crate) fn new(
+        time_ms: u64,
+        action: Action,
+        logged: Option<Logged<'_>>,
+        uid: Option<Uuid>,
+        size: Option<u64>,
+    ) -> Self {
+        use ChangeEvent::{ExpireDelete, ExpireMarker, Transition};
+        let origin = logged.and_then(|it| it.origin);
+        let cause = match (logged.map(|it| it.event), origin.map(|it| it.cause)) {
+            (Some(ExpireDelete | ExpireMarker | Transition), _)
+            | (_, Some(ChangeCause::Lifecycle)) => Cause::Lifecycle,
+            (_, Some(ChangeCause::Copy)) => Cause::Copy,
+            (_, Some(ChangeCause::Rename)) => Cause::Rename,
+            (_, Some(ChangeCause::Restore)) => Cause::Restore,
+            (_, Some(ChangeCause::Replication)) => Cause::Replication,
+            (_, Some(ChangeCause::Request | ChangeCause::Form) | None) => Cause::Request,
+        };
+        let author = origin.and_then(|it| it.author.as_deref().cloned());
+        let event = Event {
+            time_ms,
+            action,
+            cause: Some(cause),
+            author,
+            size,
+        };
+        Self { event, uid }
+    }
+}
+
+/// The columns of a [`LogRow`].
+macro_rules! log_columns {
+    () => {
+        concat!(
+            history_columns!(),
+            ", history.cut, history.changed_ms, history.earlier_count, \
+             COALESCE(history.earlier_changes, '') || COALESCE(history.last_change, '')"
+        )
+    };
+}
+pub(super) use log_columns;
+
+/// A row of `history`.
+pub(super) struct LogRow {
+    cut: u64,
+    /// The key's object at the cut.
+    pub(super) object: Option<Version>,
+    first_change_ms: u64,
+    /// The oldest first.
+    changes: Vec<RecordedChange>,
+    /// Number of changes that the row counts but does not have.
+    omitted: u64,
+}
+
+impl LogRow {
+    pub(super) fn read(row: &Row) -> Result<Self> {
+        let changes = serde_json::Deserializer::from_str(row.str(18)?).into_iter();
+        // The row's checksum does not cover the changes. If one is damaged, none is trusted.
+        let changes: Vec<_> = changes.collect::<Result<_, _>>().unwrap_or_default();
+        let count = row.optional_number(17)?.unwrap_or(0) + 1;
+        Ok(Self {
+            cut: row.number(15)?,
+            object: row
+                .optional_uuid(0)?
+                .map(|_| versions::read(row))
+                .transpose()?,
+            first_change_ms: row.optional_number(16)?.unwrap_or(0),
+            omitted: count.saturating_sub(changes.len().max(1) as u64),
+            changes,
+        })
+    }
+
+    /// Returns the recorded change that left the key without an object, given that it has none after
+    /// this row. Later deletions, such as a second delete marker, deleted nothing.
+    fn recorded_deletion(&self) -> Option<&Event> {
+        let newest_first = self.changes.iter().rev().map(|it| &it.event);
+        let deletions =
+            newest_first.take_while(|it| !matches!(it.action, Action::Written | Action::Changed));
+        deletions
+            .take(if self.omitted > 0 { 1 } else { usize::MAX })
+            .last()
+    }
+
+    fn unrecorded_deletion(&self) -> Event {
+        let time_ms = self
+            .changes
+            .last()
+            .map_or(self.first_change_ms, |it| it.event.time_ms);
+        Event {
+            time_ms,
+            action: Action::Deleted,
+            cause: None,
+            author: None,
+            size: None,
+        }
+    }
+}
+
+fn entry(key: &[u8], event: Event) -> HistoryEntry {
+    HistoryEntry {
+        key: String::from_utf8_lossy(key).into_owned(),
+        folder: None,
+        event,
+        point: None,
+        version_id: None,
+        is_current: false,
+        omitted: 0,
+    }
+}
+
+/// Returns the entry of a version whose creation has no recorded change.
+fn creation(version: &Version) -> HistoryEntry {
+    let cause = match version.is_expiry() {
+        true => Some(Cause::Lifecycle),
+        false => version.is_imported().then_some(Cause::Import),
+    };
+    let (action, size) = match version.is_delete_marker {
+        true => (Action::Deleted, None),
+        false => (Action::Written, Some(version.size)),
+    };
+    let time_ms = version.last_modified_ms;
+    entry(
+        &version.key,
+        Event {
+            time_ms,
+            action,
+            cause,
+            author: None,
+            size,
+        },
+    )
+}
+
+async fn window_cut(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<u64> {
+    let history = HistoryRow::read(tx, bucket.id).await?;
+    Ok(history.and_then(|it| it.window_cut).unwrap_or(PRESENT))
+}
+
+/// The newest 1,000 entries of a key's history. `with_versions` adds the versions and delete markers
+/// of a versioned bucket, whatever their age.
+#[query(snapshot)]
+pub async fn key_history(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    key: &[u8],
+    with_versions: bool,
+) -> Result<HistoryPage> {
+    let sql = concat!(
+        "SELECT ",
+        log_columns!(),
+        " FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 ORDER BY key DESC, cut DESC LIMIT $4"
+    );
+    let first_cut = window_cut(tx, bucket).await?;
+    let rows = tx
+        .fetch(sql, values![bucket.id.0, key, first_cut, MAX_PAGE + 1])
+        .await?;
+    let rows = rows.iter().map(LogRow::read).collect::<Result<Vec<_>>>()?;
+    let present = View::at(tx, bucket, None).await?;
+    let current = present.objects(tx, &[key.to_vec()]).await?.remove(key);
+
+    let mut objects = BTreeMap::new();
+    if let Some(current) = &current {
+        objects.insert(
+            current.uid,
+            HistoryEntry {
+                is_current: true,
+                ..creation(current)
+            },
+        );
+    }
+    for row in &rows {
+        if let Some(object) = &row.object {
+            let known = objects
+                .entry(object.uid)
+                .or_insert_with(|| creation(object));
+            known
+                .point
+                .get_or_insert_with(|| Point::Cut(row.cut).to_string());
+        }
+    }
+    let with_versions = with_versions && bucket.versioning != Versioning::Unversioned;
+    if with_versions {
+        let sql = concat!(
+            "SELECT ",
+            version_columns!(),
+            " FROM versions WHERE bucket_id = $1 AND key = $2 ORDER BY key, sequence DESC LIMIT $3"
+        );
+        for row in tx
+            .fetch(sql, values![bucket.id.0, key, MAX_PAGE + 1])
+            .await?
+        {
+            let version = versions::read_listed(&row)?;
+            let known = objects
+                .entry(version.uid)
+                .or_insert_with(|| creation(&version));
+            known.version_id = Some(version.version_id.0);
+        }
+    }
+
+    let (mut entries, mut exists_after) = (Vec::new(), current.is_some());
+    for row in rows {
+        // Among the versions, the delete marker shows an unrecorded deletion.
+        if !exists_after && !with_versions && row.recorded_deletion().is_none() {
+            entries.push(entry(key, row.unrecorded_deletion()));
+        }
+        exists_after = row.object.is_some();
+        let mut omitted = row.omitted;
+        for RecordedChange { event, uid } in row.changes.into_iter().rev() {
+            let (object, omitted) = (
+                uid.and_then(|it| objects.remove(&it)),
+                std::mem::take(&mut omitted),
+            );
+            let object = object.unwrap_or_else(|| entry(key, event.clone()));
+            entries.push(HistoryEntry {
+                event,
+                omitted,
+                ..object
+            });
+        }
+    }
+    entries.extend(objects.into_values().rev());
+    entries.sort_by_key(|it| Reverse(it.event.time_ms));
+    let is_truncated = entries.len() > MAX_PAGE;
+    entries.truncate(MAX_PAGE);
+    Ok(HistoryPage {
+        entries,
+        is_truncated,
+        ..HistoryPage::default()
+    })
+}
+
+/// The deleted keys below `prefix` whose last object is in the window, in key order. A page examines
+/// up to 1,000 names. With `by_folder`, a subfolder is one entry, if it has no object left.
+#[query(snapshot)]
+pub async fn deleted_keys(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    prefix: &[u8],
+    by_folder: bool,
+    from: &DiffCursor,
+) -> Result<HistoryPage> {
+    let first_cut = window_cut(tx, bucket).await?;
+    if first_cut == PRESENT {
+        return Ok(HistoryPage::default());
+    }
+    let folder_of = |key: &[u8]| {
+        let slash = key[prefix.len()..]
+            .iter()
+            .position(|it| by_folder && *it == b'/');
+        slash.map(|at| key[..=prefix.len() + at].to_vec())
+    };
+    let mut keys =
+        keys_in_history(tx, bucket.id, (prefix, &from.key), by_folder, MAX_PAGE + 1).await?;
+    let next = paths::split_page(&mut keys, MAX_PAGE).map(|it| it.to_string());
+    let folders = Vec::from_iter(keys.iter().filter_map(|it| folder_of(it)));
+    keys.retain(|it| folder_of(it).is_none());
+    keys.extend(keys_of_deleted_folders(tx, bucket.id, &folders, first_cut).await?);
+    let present = View::at(tx, bucket, None).await?;
+    let existing = present.objects(tx, &keys).await?;
+    keys.retain(|it| !existing.contains_key(it));
+    let rows = present
+        .with_cut(first_cut)
+        .last_objects(tx, &keys, PRESENT)
+        .await?;
+    let deleted = |row: &LogRow| {
+        let object = row.object.as_ref()?;
+        let event = row
+            .recorded_deletion()
+            .cloned()
+            .unwrap_or_else(|| row.unrecorded_deletion());
+        Some(HistoryEntry {
+            folder: folder_of(&object.key).map(|it| String::from_utf8_lossy(&it).into_owned()),
+            point: Some(Point::Cut(row.cut).to_string()),
+            ..entry(
+                &object.key,
+                Event {
+                    size: Some(object.size),
+                    ..event
+                },
+            )
+        })
+    };
+    let mut entries = Vec::from_iter(rows.iter().filter_map(deleted));
+    entries.sort_by(|a, b| a.key.cmp(&b.key));
+    Ok(HistoryPage {
+        entries,
+        next,
+        ..HistoryPage::default()
+    })
+}
