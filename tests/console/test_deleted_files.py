@@ -4,6 +4,7 @@ import base64
 import contextlib
 import json
 import shlex
+import sqlite3
 import subprocess
 import urllib.error
 import urllib.request
@@ -174,6 +175,24 @@ def test_a_team_sees_who_changed_its_files_and_restores_them(store):
         assert team.root.send(method, f"{bucket}?x-holdfast-{query}")[0] == 400, query
     store.admin(f"history set {bucket} --lock-window 1h")
     assert "is locked until" in team.root.history(f"keep {url} off --yes", 1)
+    assert "only an administrator" in team.root.history(f"keep {url} 36500d", 1)
+
+
+def test_a_later_window_does_not_reuse_the_point_that_undoes_a_restore(store):
+    team = Team(store)
+    url = f"s3://{team.bucket}"
+    team.root.history(f"keep {url} 1d")
+    team.put(team.ann, {"a": b"1"})
+    team.delete(team.ann, "a")
+    undo = team.ann.history(f"restore {url} --yes").split("To undo it: holdfast history ")[1]
+    team.root.history(f"keep {url} off --yes")
+    with contextlib.closing(sqlite3.connect(f"file:{store.folder}/data/metadata/holdfast.db?mode=ro", uri=True)) as database:
+        row = "SELECT 1 FROM histories JOIN buckets USING (bucket_id) WHERE name = ?"
+        wait("the end of the history", lambda: not database.execute(row, [team.bucket]).fetchall())
+    team.root.history(f"keep {url} 1d")
+    for number in range(8):
+        team.put(team.ann, {f"new-{number}": b""})
+    assert "is not in the history window" in team.ann.history(undo, 1)
 
 
 def test_a_deletion_that_the_previous_release_made_is_not_blamed_on_the_last_writer(cluster):
@@ -226,9 +245,11 @@ def test_a_restore_has_only_the_rights_of_its_requester(tmp_path):
         assert "a/hidden" not in ann.history(f"show {url}/a/") and "a/hidden" in reader.history(f"show {url}/a/")
         assert "s3:PutObject" in reader.history(f"restore {url}/a/ --yes", 1)
 
-        assert "bring back 2 files, overwrite 0, delete 0 and skip 6" in ann.history(f"restore {url}/a/ --to {point} --dry-run")
+        assert "bring back 2 files, overwrite 0, delete 0 and skip 5" in ann.history(f"restore {url}/a/ --to {point} --dry-run")
         report = ann.history(f"restore {url}/a/ --to {point} --yes", 1)
-        for key, reason in {"hidden": "ReadHistory", "unreadable": "GetObject", "tagged": "GetObject", "unwritable": "PutObject",
+        assert "a/hidden" not in report
+        assert "a/hidden: access denied: it needs holdfast:ReadHistory" in team.root.history(f"restore {url} --wait", 1)
+        for key, reason in {"unreadable": "GetObject", "tagged": "GetObject", "unwritable": "PutObject",
                             "sealed": "kms:Decrypt", "new": "DeleteObject", "large": "limited to 500 bytes"}.items():
             assert reason in report.split(f"skipped a/{key}: ")[1].splitlines()[0], report
         assert [it for it in store.keys(bucket) if it != "tmp/x"] == ["a/new", "a/plain"]
@@ -321,3 +342,8 @@ def test_a_folder_of_several_pages_is_listed_and_restored(store):
     report = json.loads(team.ann.history(f"restore {url} --yes --json"))
     assert [report[it] for it in ["restored", "skipped", "changes_done", "changes_total"]] == [800, 0, 1100, 1100]
     assert team.ann.entries(url) == []
+
+    # The token of a page names the next subfolder, and none of its files.
+    team.put(team.ann, {"many/0999x/private": b""})
+    page = json.loads(team.ann.send("GET", f"{team.bucket}?x-holdfast-history&path=many%2F&delimiter=%2F")[1])
+    assert base64.urlsafe_b64decode(page["next"].removeprefix("0.") + "==") == b"many/0999x/"

@@ -64,6 +64,17 @@ impl Handler {
         Ok(page)
     }
 
+    fn shows_history_of(&self, bucket: &BucketContext, key: &str) -> bool {
+        access::check_history_of(&self.request, bucket, key).is_ok()
+    }
+
+    /// Removes the keys whose history the caller may not read from a restore's report.
+    fn shown_restore(&self, mut restore: Restore, bucket: &BucketContext) -> Restore {
+        let keys = &mut restore.skipped_keys;
+        keys.retain(|it| self.shows_history_of(bucket, &it.key));
+        restore
+    }
+
     /// Hides an author's name from other accounts. The bucket's owner learns the account, which is
     /// what its policy or ACL admitted.
     fn shown_author(&self, author: Author, bucket: &BucketContext) -> Author {
@@ -101,6 +112,13 @@ impl Handler {
         // This destroys history, so it needs the right that no bucket policy can grant.
         if input.seconds < old.window_seconds {
             access::authorize_also(&self.request, OperationKind::DeleteSnapshot, &context)?;
+        }
+        // The lock would also keep the administrator from taking a longer window back.
+        let now_ms = self.metadata.now_ms();
+        let is_locked = old.window_locked_until_ms.is_some_and(|it| it > now_ms);
+        if is_locked && input.seconds > old.window_seconds {
+            let message = "The window is locked, so only an administrator can lengthen it.";
+            return Err(S3Error::message(ErrorCode::AccessDenied, message));
         }
         let mut new = old.clone();
         new.window_seconds = input.seconds;
@@ -144,8 +162,11 @@ impl Handler {
                 skipped: denial.or_else(|| is_weaker.then(|| ENCRYPTED_SINCE.to_owned())),
             }
         };
+        // A key that the restore would change is always shown.
+        let is_shown =
+            |it: &PlannedKey| it.skipped.is_none() || self.shows_history_of(&context, &it.key);
         Ok(RestorePreview {
-            entries: page.entries.iter().map(planned).collect(),
+            entries: page.entries.iter().map(planned).filter(is_shown).collect(),
             next: page.next.map(|it| it.to_string()),
         })
     }
@@ -178,12 +199,13 @@ impl Handler {
         &self,
         input: &HistoryInput,
     ) -> Result<GetRestoreOutput, S3Error> {
-        let bucket = self.bucket_context(&input.bucket).await?.bucket.id;
+        let context = self.bucket_context(&input.bucket).await?;
         let newest = self
             .metadata
-            .newest_restore(bucket)
+            .newest_restore(context.bucket.id)
             .await
-            .map_err(failure(&input.bucket))?;
+            .map_err(failure(&input.bucket))?
+            .map(|it| self.shown_restore(it, &context));
         // The report names keys, and the caller is known to be allowed to list only the path.
         Ok(newest.filter(|it| match is_folder(&input.path) {
             true => it.prefix.starts_with(&input.path),
@@ -205,7 +227,8 @@ impl Handler {
         let cancelled = self
             .metadata
             .cancel_restore(&context.bucket.name, Some(restore.undo_snapshot));
-        cancelled.await.map_err(failure(&input.bucket))
+        let cancelled = cancelled.await.map_err(failure(&input.bucket))?;
+        Ok(self.shown_restore(cancelled, &context))
     }
 }
 

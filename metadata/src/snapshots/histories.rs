@@ -181,9 +181,13 @@ pub(super) async fn enable_history(tx: &mut Tx<'_>, name: &str) -> Result<(Bucke
     bucket.mode = bucket.set_mode(tx, |it| it.history = history).await?;
     // Schedule a review, which switches history off again if no cut is taken by then.
     let review_due_ms = tx.now_ms() + 60_000;
+    // Users keep points such as `cut.7`, so a new history continues the numbers of the previous one.
     tx.execute(
         "INSERT INTO histories (bucket_id, settings, last_cut, confirmed_cut, confirmed_ms, review_due_ms, \
-         kept_versions, kept_bytes) VALUES ($1, '{}', 0, 0, 0, $2, 0, 0) ON CONFLICT (bucket_id) DO NOTHING",
+         kept_versions, kept_bytes) SELECT $1, '{}', cut, cut, 0, $2, 0, 0 \
+         FROM (SELECT COALESCE(MAX(CAST(value AS BIGINT)), 0) AS cut FROM bucket_settings \
+         WHERE bucket_id = $1 AND name = 'last_cut') AS previous \
+         WHERE TRUE ON CONFLICT (bucket_id) DO NOTHING",
         values![bucket.id.0, review_due_ms],
     )
     .await?;

@@ -288,9 +288,17 @@ pub async fn deleted_keys(
             .position(|it| by_folder && *it == b'/');
         slash.map(|at| key[..=prefix.len() + at].to_vec())
     };
-    let mut keys =
-        keys_in_history(tx, bucket.id, (prefix, &from.key), by_folder, MAX_PAGE + 1).await?;
-    let next = paths::split_page(&mut keys, MAX_PAGE).map(|it| it.to_string());
+    // A position within a subfolder would reveal a key that the caller may not be allowed to list.
+    let entry_of = |key: &[u8]| {
+        let folder = key.strip_prefix(prefix).and_then(|_| folder_of(key));
+        folder.unwrap_or_else(|| key.to_vec())
+    };
+    let from = entry_of(&from.key);
+    let mut keys = keys_in_history(tx, bucket.id, (prefix, &from), by_folder, MAX_PAGE + 1).await?;
+    let next = paths::split_page(&mut keys, MAX_PAGE).map(|mut next| {
+        next.key = entry_of(&next.key);
+        next.to_string()
+    });
     let folders = Vec::from_iter(keys.iter().filter_map(|it| folder_of(it)));
     keys.retain(|it| folder_of(it).is_none());
     keys.extend(keys_of_deleted_folders(tx, bucket.id, &folders, first_cut).await?);

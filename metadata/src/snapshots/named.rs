@@ -17,7 +17,7 @@ use crate::regions::lag::damaged::Damage;
 use crate::regions::queries::region;
 use crate::sql::{Tx, values};
 
-/// Maximum number of snapshots per bucket. Schedules and restores may exceed it.
+/// Maximum number of snapshots per bucket. Schedules and administrators' restores may exceed it.
 const MAX_SNAPSHOTS: u64 = 10_000;
 
 /// A snapshot to insert.

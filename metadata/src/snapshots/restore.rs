@@ -152,6 +152,10 @@ impl Apply for RestoreRequest {
             );
             return Err(MetadataError::Conflict(message));
         }
+        // Only an administrator's undo snapshot may exceed the limit.
+        if self.requester.is_some() && history.window_cut.is_none() {
+            named::check_count(tx, &bucket).await?;
+        }
         let (undo, started_ms) = (cuts::insert(tx, &mut history).await?, tx.now_ms());
         // The window keeps the state before the restore, and frees it in time. A snapshot would
         // stay until someone deletes it, which the sender of an S3 request may not be allowed to.

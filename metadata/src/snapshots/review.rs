@@ -159,8 +159,11 @@ pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
     let mut mode = history.mode();
     if is_unused(tx, &history).await? {
         mode = HistoryMode::Off;
-        // If history is switched on again, its cut numbers restart at 1. So no row with an old cut
-        // number may stay.
+        // Only the number of the last cut stays, for `enable_history`.
+        if bucket.is_some() {
+            let last_cut = history.last_cut.to_string();
+            buckets::settings::store(tx, id, "last_cut", Some(&last_cut)).await?;
+        }
         for sql in [
             "DELETE FROM histories WHERE bucket_id = $1",
             "DELETE FROM cut_ranges WHERE bucket_id = $1",
