@@ -16,7 +16,7 @@ import botocore.auth
 import pytest
 from botocore.exceptions import ClientError
 from conftest import BINARY, ROOT, needs_own_server
-from released.make_store import KEY, Served, client_of, get
+from released.make_store import KEY, Served, client_of, get, records
 
 RELEASED = ROOT / "tests/released"
 NEW = {"Bucket": "plain", "Key": "written-later"}
@@ -216,6 +216,20 @@ def test_an_unreleased_store_comes_back_from_its_drives(unpacked):
 def test_it_comes_back_from_its_drives_without_its_key_file(unpacked):
     (unpacked / "data/master-keys").unlink()
     test_it_comes_back_from_its_drives(unpacked)
+
+
+@pytest.mark.parametrize("unpacked", [RELEASED / "store-24ab25e5.tar.xz"], indirect=True, ids=["schema 23"])
+@pytest.mark.parametrize("with_database", [True, False])
+def test_it_keeps_its_usage_and_authors(unpacked, back_then, with_database):
+    """Both expire, so the store is opened at the time that it was made."""
+    expected = json.loads((unpacked / "expected.json").read_text())
+    if not with_database:
+        lose_database(unpacked / "data")
+    store = Served(BINARY, unpacked / "data", back_then)
+    found = records(store, expected["first_day"])
+    assert found == expected["records"]
+    assert found["history"][0]["author"] and found["traffic"][0]["received_bytes"] == 200_006
+    assert store.stop() == 0
 
 
 @pytest.mark.parametrize("unpacked", FORKED, indirect=True, ids=["forked"])

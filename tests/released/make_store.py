@@ -161,6 +161,13 @@ def fill_links(store: Served) -> dict[str, str]:
     return {"imported": kept, "sent": sent, "received": sent}
 
 
+def records(store: Served, first_day: str) -> dict[str, Any]:
+    """Returns the authors of a deleted file, and the traffic of a bucket that no later test uses."""
+    history = json.loads(store.send("GET", "/past?path=deleted&x-holdfast-history="))["entries"]
+    usage = json.loads(store.admin("usage", "--from", first_day, "--bucket", "sealed", "--by", "user", "--json"))
+    return {"history": history, "traffic": usage["rows"]}
+
+
 def fill(store):
     """Stores one of everything; what is expected of it."""
     s3, objects = store.s3, []
@@ -281,7 +288,12 @@ def main():
     (folder / "kms-keys").write_text("main:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=\n")
     # So that some segments are full.
     store = Served(binary, folder / "data", config="[storage_node]\nsegment_bytes = 524288\n")
+    today = time.strftime("%Y-%m-%d", time.gmtime())
     expected = fill(store)
+    # A gateway saves its last counts when it stops.
+    store.stop()
+    store = Served(binary, folder / "data")
+    expected |= {"first_day": today, "records": records(store, today)}
     store.stop()
     (folder / "expected.json").write_text(json.dumps(expected, ensure_ascii=False, indent=1))
     print(len(expected["objects"]), "objects")
