@@ -195,6 +195,18 @@ would delete access key bob-1""")
         assert run(store, text, "--check", operator)[0] == 1
 
 
+def test_a_deny_on_the_tag_of_a_bucket_binds_the_admin_api():
+    with Serve() as store:
+        apply(store, "[[bucket]]\nname = 'payroll'\ntags = { class = 'secret' }\n[[bucket]]\nname = 'other'")
+        operator = store.new_user("operator", (["admin:*", "s3:*"], "*"))
+        deny = {"Effect": "Deny", "Action": "s3:Put*", "Resource": "*", "Condition": {"StringEquals": {"aws:ResourceTag/class": "secret"}}}
+        store.client("iam").put_user_policy(UserName="operator", PolicyName="deny", PolicyDocument=json.dumps({"Statement": deny}))
+        for line in ["lifecycle = [{ expire_days = 1 }]", "public = true", "tags = { a = 'b' }"]:
+            assert run(store, f"[[bucket]]\nname = 'other'\n{line}", "--yes", operator)[0] == 0
+            code, output = run(store, f"[[bucket]]\nname = 'payroll'\n{line}", "--yes", operator)
+            assert code == 1 and "FAILED" in output, output
+
+
 def test_a_check_finds_every_change_by_hand(receiver):
     with Serve() as store:
         set_up(store, receiver)

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use holdfast_admin_api::api;
 use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
 use holdfast_identity::{
-    AccessPolicy, CHANGE_AUDIT_LOG, Grantee, Identity, PolicyKind, Principal, PublicAccessBlock,
-    Query, arn, evaluate,
+    AccessPolicy, CHANGE_AUDIT_LOG, Conditions, Grantee, Identity, Lookup, PolicyKind, Principal,
+    PublicAccessBlock, Query, arn, evaluate,
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
@@ -287,6 +287,15 @@ pub(crate) async fn acting_identity(
     Ok(Arc::new(Identity::root(owner.clone(), "")))
 }
 
+/// The condition keys of a caller's request on a bucket.
+struct OnBucket<'a>(&'a Caller, &'a BucketContext);
+
+impl Conditions for OnBucket<'_> {
+    fn get(&self, key: &str) -> Lookup<'_> {
+        Lookup::bucket_tag(&self.1.tags, key).unwrap_or_else(|| self.0.get(key))
+    }
+}
+
 /// Authorizes `action` on a bucket as for an S3 request of the [`acting_identity`].
 pub(crate) async fn authorize(
     catalog: &Catalog,
@@ -302,13 +311,14 @@ pub(crate) async fn authorize(
     }
     let identity = acting_identity(catalog, caller, bucket).await?;
     let (principal, resource) = (Principal::Signed(identity), arn::bucket(name));
+    let conditions = OnBucket(caller, bucket);
     let query = Query {
         principal: &principal,
         action,
         resource: &resource,
         bucket: Some(&bucket.access),
         object: None,
-        conditions: caller,
+        conditions: &conditions,
     };
     let decision = evaluate(&query);
     if decision.is_allowed() {
