@@ -151,7 +151,7 @@ def test_the_file_covers_the_whole_bucket(kind, receiver):
             assert list(apply(store, text.replace('token_file = "token"', line))) == ["update webhook jobs"]
             assert json.loads(store.admin("webhook list --json"))["webhooks"][0]["has_token"] == has_token
 
-        emptied = "[[webhook]]\nname = 'other'\nurl = 'https://b.example'\n[[bucket]]\nname = 'site'\n" \
+        emptied = "[[webhook]]\nname = 'other'\nurl = 'https://b.example'\n[[bucket]]\nname = 'site'\naccount = 'lab'\n" \
                   "cors = []\nencryption = {}\ntags = {}\nevents = []\nwebsite = {}"
         changes = apply(store, emptied, "--prune")
         assert len(changes) == 7 and [what for what, it in changes.items() if it["deletes_data"]] == ["delete webhook jobs"]
@@ -179,6 +179,11 @@ would delete access key bob-1""")
         assert changes["set the access to bucket masters"]["settings"][0]["after"] == [
             f'Allow s3:* on arn:aws:s3:::masters/* for {{"AWS":"{LAB}"}}']
 
+        # An entry without `account` is for the first account, even if a team has taken the name.
+        for option, code in [("--yes", 1), ("--check", 3)]:
+            result = report(store, "[[bucket]]\nname = 'site'\nlifecycle = [{ expire_days = 1 }]", option, code)
+            assert result["changes"] == [] and "belongs to account lab" in str(result["problems"])
+
         # With a wrong id, the file's policies would name another account.
         for wrong in [text.replace(LAB, "200000000003"), text.replace('"lab"', '"lab2"')]:
             result = report(store, wrong, code=1)
@@ -188,7 +193,7 @@ would delete access key bob-1""")
         # An administrator who is not root is the author of a rule, or acts as the root of the bucket's account.
         admin = store.new_user("admin", ("*", "*"))
         rule = "events = [{ webhook = 'jobs', on = ['s3:ObjectRemoved:*'] }]\n"
-        assert len(apply(store, f"[[bucket]]\nname = 'masters'\n{rule}[[bucket]]\nname = 'site'\n{rule}", key=admin)) == 2
+        assert len(apply(store, f"[[bucket]]\nname = 'masters'\n{rule}[[bucket]]\nname = 'site'\naccount = 'lab'\n{rule}", key=admin)) == 2
         operator = store.new_user("operator", ("admin:*", "*"), ("s3:Get*", "*"))
         assert "s3:PutBucketTagging" in run(store, "[[bucket]]\nname = 'masters'\ntags = { a = 'b' }", key=operator)[1]
         assert "admin:ManageAccount" in run(store, "[[bucket]]\nname = 'site'\ntags = {}", key=operator)[1]

@@ -81,7 +81,13 @@ fn wrong_owner(
     bucket: Option<&BucketView>,
     cluster: &Cluster,
 ) -> Option<String> {
-    let wanted = entry.account.as_ref()?;
+    let Some(wanted) = entry.account.as_ref() else {
+        let owner = bucket?.owner.as_deref().filter(|it| *it != FIRST_NAME)?;
+        return Some(format!(
+            "it belongs to account {owner}, not to the first account: add `account = {owner:?}`, \
+             or choose another bucket name"
+        ));
+    };
     let account = cluster.account(wanted);
     let is_wanted = |it: &AccountEntry| {
         it.name.get_ref().eq_ignore_ascii_case(wanted) || it.id().as_ref() == Some(wanted)
