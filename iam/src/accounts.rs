@@ -51,7 +51,7 @@ impl Session {
             self.check_account_name(name, None).await?;
             let account = AccountRecord {
                 id: match id {
-                    Some(id) => self.chosen_account_id(id).await?,
+                    Some(id) => self.chosen_account_id(id, name).await?,
                     None => self.unused_account_id().await?,
                 },
                 canonical_id: hex::encode(rand::random::<[u8; 32]>()),
@@ -165,13 +165,21 @@ impl Session {
         }
     }
 
-    async fn chosen_account_id(&self, text: &str) -> Result<AccountId> {
+    /// The id of a deleted account is available only under that account's last name, because its
+    /// usage and the policies that name it pass on to the new account.
+    async fn chosen_account_id(&self, text: &str, name: &str) -> Result<AccountId> {
         let id = AccountId::parse(text).ok_or_else(|| {
             IamError::Validation(format!("The account id {text:?} must have 12 digits."))
         })?;
-        match self.metadata().account(id).await? {
-            Some(_) => Err(IamError::exists("account", text)),
-            None => Ok(id),
+        if self.metadata().account(id).await?.is_some() {
+            return Err(IamError::exists("account", text));
+        }
+        let setting = format!("deleted-account/{id}");
+        match self.metadata().setting(&setting).await? {
+            Some(old) if !old.eq_ignore_ascii_case(name) => Err(IamError::Validation(format!(
+                "The id {id} belonged to the deleted account {old}, whose usage and rights would pass on. Choose another id."
+            ))),
+            _ => Ok(id),
         }
     }
 

@@ -158,6 +158,16 @@ def test_the_file_covers_the_whole_bucket(kind, receiver):
         assert not any(f"\n{it} = " in store.admin("export") for it in ["cors", "encryption", "tags", "events", "website"])
 
 
+def test_the_id_of_a_deleted_account_goes_to_no_other_team():
+    with Serve() as store:
+        text = f"[[account]]\nname = 'lab'\nid = '{LAB}'"
+        apply(store, text)
+        store.admin("iam account delete lab")
+        code, output = run(store, text.replace("lab", "interns"), "--yes")
+        assert code == 1 and "belonged to the deleted account lab" in output, output
+        assert list(apply(store, text, "--yes")) == ["create account lab"]
+
+
 def test_a_plan_shows_before_and_after_and_what_it_deletes(receiver):
     with Serve() as store:
         set_up(store, receiver)

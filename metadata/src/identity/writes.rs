@@ -213,7 +213,12 @@ async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
         return Err(AccessRefusal::FirstAccount.into());
     }
     let id = account.to_string();
-    // Delete the row first, because this waits for any CreateBucket that has locked it.
+    // Usage and grants outlive the account under its id, so no other team may be given that id.
+    let remember = "INSERT INTO settings (name, value) \
+                    SELECT 'deleted-account/' || account_id, name FROM accounts WHERE account_id = $1 \
+                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+    tx.execute(remember, values![&id]).await?;
+    // Delete the row before the search, because this waits for any CreateBucket that has locked it.
     delete(
         tx,
         "account",
