@@ -252,7 +252,7 @@ def test_a_check_finds_every_change_by_hand(receiver):
             f"root key {root_key}", "account guest", "membership of IAM user ann in group admins", "IAM user mallory",
             "inline policy own of IAM user mallory", "IAM group admins", "policy admin of IAM group admins",
             "trust policy of IAM role nightly", "IAM user eve in account lab", "public objects in masters/",
-            "policy of bucket open", "grant READ for everyone on bucket open", "object ACLs of bucket open"])
+            "policy of bucket open", "public access to bucket open", "grant READ for everyone on bucket open", "object ACLs of bucket open"])
         assert run(store, exported, "--check") == (0, "the store matches the file")
 
         store.admin("iam key enable bob-1 --account lab")

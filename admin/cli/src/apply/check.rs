@@ -155,6 +155,11 @@ fn bucket_policy(
     if entry.is_none_or(|it| it.access_policy.is_none()) {
         let policy = access.policy.as_deref();
         found.extend(policy.map(|it| document(format!("policy of bucket {name}"), it)));
+        // A name of its own, so that accepting a private policy does not accept a later public one.
+        if policy.is_some() && access.otherwise_public {
+            let reason = "its policy or ACL gives rights to everyone";
+            found.push(remark(format!("public access to bucket {name}"), reason));
+        }
     }
     found
 }
