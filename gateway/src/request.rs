@@ -90,8 +90,9 @@ impl Request {
     }
 
     /// Sets the connection that policy conditions see, for an internal request on behalf of a client.
-    pub fn set_connection(&mut self, client: IpAddr, is_secure: bool) {
+    pub fn set_connection(&mut self, client: IpAddr, is_secure: bool, region: &str) {
         (self.client, self.facts.is_secure) = (client, is_secure);
+        self.facts.region = Some(Arc::from(region));
     }
 
     /// Returns the caller's identity, or `None` for an anonymous request.

@@ -109,6 +109,16 @@ def set_up(store, receiver):
     return apply(store, receiver.file)
 
 
+def test_the_author_of_an_event_rule_is_in_the_region_of_the_store(receiver):
+    with Serve() as store:
+        set_up(store, receiver)
+        store.s3.put_bucket_policy(Bucket="masters", Policy=json.dumps({"Statement": {
+            "Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::masters",
+            "Condition": {"StringNotEquals": {"aws:RequestedRegion": "us-east-1"}}}}))
+        text = "[[bucket]]\nname = 'masters'\nevents = [{ webhook = 'jobs', on = ['s3:ObjectRemoved:*'] }]"
+        assert list(apply(store, text, key=store.new_user("admin", ("*", "*")))) == ["set the events of bucket masters"]
+
+
 @pytest.mark.parametrize("kind", [Serve, Cluster])
 def test_the_file_covers_the_whole_bucket(kind, receiver):
     with kind() as store:
