@@ -164,6 +164,7 @@ def test_totals_equal_what_the_clients_counted(start):
         for key, path in [(ann, "/"), ((limited["access_key"], limited["secret_key"]), "/"), (None, "/"), (ml, "/films"), (ann, "/films")]:
             assert meter.send(IGNORED, key, "GET", f"{path}?x-holdfast-usage")[0] == 403
         assert meter.send(IGNORED, video, "GET", "/?x-holdfast-usage&from=2001-01-01")[0] == 400
+        assert meter.send(IGNORED, video, "GET", "/?x-holdfast-usage&to=2999-01-31")[0] == 400
 
         folders = as_member(store, video, "--folders films --sizes --csv")
         assert folders == store.admin("usage --folders films --sizes --csv")

@@ -208,11 +208,12 @@ impl UsageParameters {
     }
 
     fn days(&self, today_ms: u64) -> Result<(u64, u64), InvalidUsageParameter> {
-        let last_ms = match &self.to {
-            Some(to) => parse_day("to", to)?.min(today_ms),
+        let to_ms = match &self.to {
+            Some(to) => parse_day("to", to)?,
             None => today_ms,
         };
-        let first_of_month = format!("{}-01", &format_day(last_ms)[.."YYYY-MM".len()]);
+        let last_ms = to_ms.min(today_ms);
+        let first_of_month = format!("{}-01", &format_day(to_ms)[.."YYYY-MM".len()]);
         let first_ms = parse_day("from", self.from.as_ref().unwrap_or(&first_of_month))?;
         let oldest_ms = today_ms.saturating_sub(KEPT_DAYS * DAY_MS);
         if !(oldest_ms..=last_ms).contains(&first_ms) {
