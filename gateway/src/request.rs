@@ -12,6 +12,7 @@ use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::objects::write_order::RequestTimer;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_net::server::ClientKey;
+use holdfast_net::server::UnknownClient;
 use holdfast_s3::header::own::RequestedCommitMode;
 use holdfast_s3::name::BucketName;
 use holdfast_s3::op::{GroupId, OperationKind};
@@ -90,8 +91,15 @@ impl Request {
     }
 
     /// Sets the connection that policy conditions see, for an internal request on behalf of a client.
-    pub fn set_connection(&mut self, client: IpAddr, is_secure: bool, region: &str) {
-        (self.client, self.facts.is_secure) = (client, is_secure);
+    pub fn set_connection(
+        &mut self,
+        sender: IpAddr,
+        proxy: Option<UnknownClient>,
+        is_secure: bool,
+        region: &str,
+    ) {
+        (self.client, self.facts.unknown_client) = (sender, proxy);
+        self.facts.is_secure = is_secure;
         self.facts.region = Some(Arc::from(region));
     }
 

@@ -128,8 +128,8 @@ pub(super) fn request_as(
 ) -> Arc<Request> {
     let mut request = Arc::unwrap_or_clone(internal_request(catalog));
     if let Some(origin) = caller.origin {
-        let client = origin.client().unwrap_or(request.client);
-        request.set_connection(client, origin.is_tls, &caller.region);
+        let proxy = origin.unknown_client();
+        request.set_connection(origin.address, proxy, origin.is_tls, &caller.region);
     }
     request.principal = Principal::Signed(identity);
     Arc::new(request)
