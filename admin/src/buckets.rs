@@ -1,7 +1,7 @@
 //! Handlers that list buckets with their usage, create and delete them, and change their storage
 //! policy.
 
-mod configuration;
+pub(crate) mod configuration;
 pub(crate) mod quotas;
 pub(crate) mod rate_limits;
 pub(crate) mod read_modes;
@@ -32,7 +32,7 @@ use crate::iam::{account_limits, bucket_access};
 use crate::settings::gateways::minio_compat;
 use crate::snapshots::truncate_page;
 
-handlers!(Catalog: list, create, delete, set_policy, configuration::show, configuration::change, release_audit_bucket);
+handlers!(Catalog: list, create, delete, set_policy, release_audit_bucket);
 
 /// Maximum number of buckets per page. Each bucket costs a query for its totals.
 const MAX_BUCKETS: usize = 100;

@@ -17,10 +17,12 @@ use super::parse_name;
 use super::retention::{internal_request, none_if_absent, request_as};
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
-use crate::http::route::{Call, Reply};
+use crate::http::route::{Call, Reply, handlers};
 use crate::iam::bucket_access::{acting_identity, authorize, context};
 
-pub(super) async fn show(
+handlers!(Catalog: show, change);
+
+async fn show(
     catalog: &Catalog,
     call: &Call<api::GetBucketConfiguration>,
 ) -> Reply<BucketConfiguration> {
@@ -56,10 +58,7 @@ pub(super) async fn show(
     })
 }
 
-pub(super) async fn change(
-    catalog: &Catalog,
-    call: &Call<api::ChangeBucketConfiguration>,
-) -> Reply<DoneView> {
+async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) -> Reply<DoneView> {
     call.audit_body();
     let (name, caller) = (call.params.bucket.as_str(), call.caller()?);
     let (found, bucket) = (context(catalog, name).await?, parse_name(name)?);

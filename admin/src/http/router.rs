@@ -28,6 +28,7 @@ const ON_CATALOG: &[&[Binding<Catalog>]] = &[
     crate::audit::HANDLERS,
     crate::regions::bandwidth::HANDLERS,
     crate::buckets::HANDLERS,
+    crate::buckets::configuration::HANDLERS,
     crate::settings::gateways::HANDLERS,
     crate::settings::https::routes::HANDLERS,
     crate::iam::bucket_access::HANDLERS,
