@@ -74,7 +74,7 @@ fn set_up_by_hand(server: &Server) -> String {
     let bucket_policy =
         format!(r#"{{"Version": "2012-10-17", "Statement": {{"Principal": "*", {statement}}}}}"#);
     let access = format!(
-        "[[bucket]]\nname = \"films\"\naccess_policy = {:?}",
+        "[[bucket]]\nname = \"films\"\naccount = \"l+a=b,@.\"\naccess_policy = {:?}",
         save(server, "bucket.json", bucket_policy.as_bytes())
     );
     let access = save(server, "access.toml", access.as_bytes());
