@@ -66,7 +66,7 @@ pub(crate) fn authorize(route: &Route, request: &VerifiedRequest) -> Result<(), 
     authorize_caller(route, caller)
 }
 
-/// What the console offers to a user. The server decides again for each request.
+/// The actions that the console offers to a user. The server decides again for each request.
 #[derive(Debug, Serialize)]
 pub struct AllowedActions {
     /// The actions of the routes that the user may call.

@@ -76,7 +76,7 @@ impl Handler {
     }
 
     /// Hides an author's name from other accounts. The bucket's owner learns the account, which is
-    /// what its policy or ACL admitted.
+    /// the principal that its policy or ACL admitted.
     fn shown_author(&self, author: Author, bucket: &BucketContext) -> Author {
         let reader = self.request.identity().map(|it| it.account.id);
         match author.account {

@@ -15,7 +15,7 @@ pub struct QuotaLevel {
     pub name: String,
     /// `bytes` or `objects`.
     pub unit: &'static str,
-    /// What counts against the limit.
+    /// The bytes or objects that count against the limit.
     pub used: u64,
     /// Never 0.
     pub limit: u64,

@@ -11,7 +11,7 @@ use crate::handle::MAX_ROWS;
 use crate::sql::Column::Number;
 use crate::sql::{ListSql, Row, Tx, list, values};
 
-/// Who reads a report.
+/// The reader of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
     /// The operator, who sees all accounts or chooses one.

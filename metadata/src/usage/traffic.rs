@@ -28,7 +28,7 @@ pub struct Consumer {
 /// Requests, client errors, server errors, throttled requests, received bytes and sent bytes.
 pub type TrafficCounts = [u64; 6];
 
-/// What one gateway process has counted since its previous batch.
+/// The counts of one gateway process since its previous batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageBatch {
     /// Identifies the process.
