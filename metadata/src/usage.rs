@@ -13,6 +13,7 @@ mod traffic;
 use holdfast_metadata_macros::command;
 use holdfast_model::usage::{DAY_MS, KEPT_DAYS, KEPT_MINUTES, MINUTE_MS, start_of_day};
 
+pub(crate) use self::folders::note_lost_reads;
 pub use self::folders::{FolderRead, UNRECORDED};
 pub use self::quotas::QuotaLevel;
 pub use self::report::Audience;

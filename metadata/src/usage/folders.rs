@@ -3,6 +3,10 @@
 //! A bucket keeps the rows of the [`MAX_FOLDERS`] folders that were read last. A folder must never
 //! look colder than it is. So the row [`UNRECORDED`] has the last day of any read that was dropped,
 //! here or in a gateway, and an older day is reported only as an upper bound.
+//!
+//! A restore or a rollback of the database loses reads too. While the database awaits
+//! reconciliation, the time of that event is the bound. The confirmation deletes that time, and
+//! moves the bound into [`UNRECORDED`].
 
 use std::collections::BTreeMap;
 
@@ -10,6 +14,7 @@ use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use holdfast_model::usage::{FolderPage, FolderUsage, MAX_FOLDERS, start_of_day, top_folder};
 
+use crate::cleanup::horizon;
 use crate::error::Result;
 use crate::handle::Metadata;
 use crate::model::{Bucket, BucketId, ListEntry, ListQuery};
@@ -76,6 +81,16 @@ pub(super) async fn add(tx: &mut Tx<'_>, reads: &[FolderRead]) -> Result<()> {
     Ok(())
 }
 
+/// Records that each bucket that existed at `until_ms` may have lost reads up to that time.
+pub(crate) async fn note_lost_reads(tx: &mut Tx<'_>, until_ms: u64) -> Result<()> {
+    let sql = "INSERT INTO usage_folders (bucket_id, folder, day_ms) \
+               SELECT bucket_id, $1, $2 FROM buckets WHERE created_ms <= $3 ORDER BY bucket_id \
+               ON CONFLICT (bucket_id, folder) DO UPDATE SET day_ms = excluded.day_ms \
+               WHERE usage_folders.day_ms < excluded.day_ms";
+    let values = values![UNRECORDED.as_bytes(), start_of_day(until_ms), until_ms];
+    tx.execute(sql, values).await.map(drop)
+}
+
 /// Deletes the rows of one deleted bucket. The search takes one index lookup per bucket.
 pub(super) async fn delete_orphans(tx: &mut Tx<'_>) -> Result<u64> {
     let sql = "WITH RECURSIVE ids (id) AS (SELECT MIN(bucket_id) FROM usage_folders UNION ALL \
@@ -92,6 +107,9 @@ pub(crate) async fn with_last_reads(
     bucket: &Bucket,
     folders: Vec<FolderUsage>,
 ) -> Result<Vec<FolderUsage>> {
+    // Read this first, so that a concurrent confirmation can't hide the bound from both statements.
+    let restored_ms = horizon::reconcile_pending(tx).await?;
+    let lost_until_ms = restored_ms.filter(|it| bucket.created_ms <= *it);
     let names = folders.iter().map(|it| it.folder.as_str());
     let names = list(names.chain([UNRECORDED]).map(|it| [hex::encode(it)]))?;
     let sql = LAST_READS.text(tx.dialect());
@@ -104,6 +122,7 @@ pub(crate) async fn with_last_reads(
     }
     let before_counting = (bucket.created_ms < began_ms).then(|| start_of_day(began_ms));
     let unrecorded = days.get(UNRECORDED.as_bytes()).copied();
+    let unrecorded = unrecorded.max(lost_until_ms.map(start_of_day));
     let with_last_read = |it: FolderUsage| {
         let recorded = days.get(it.folder.as_bytes()).copied();
         let last_read_ms = recorded.or(before_counting).max(unrecorded);

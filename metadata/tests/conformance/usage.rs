@@ -4,14 +4,17 @@ use std::sync::Arc;
 
 use holdfast_identity::AccountId;
 use holdfast_metadata::model::{Bucket, Quota};
+use holdfast_metadata::recovery::backup::{Restore, RestoreTarget, Revocations, restore};
 use holdfast_metadata::usage::{Audience, Consumer, FolderRead, UsageBatch};
+use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_model::usage::{
     DAY_MS, Grouping, KEPT_DAYS, MAX_FOLDERS, MINUTE_MS, UsageQuery, UsageReport, start_of_day,
 };
 use uuid::Uuid;
 
 use super::hooks::{Loss, LostCommit};
-use super::world::{World, policy, region};
+use super::journal::image;
+use super::world::{START_MS, World, on_postgres_unjournalled, on_sqlite, policy, region};
 
 super::on_both! {
     a_batch_is_added_once_and_a_member_sees_only_its_account,
@@ -248,4 +251,98 @@ async fn no_folder_looks_colder_than_it_is(world: World) {
     metadata.delete_bucket("old").await.unwrap();
     assert_eq!(metadata.expire_usage(9).await.unwrap(), 1);
     assert_eq!(metadata.expire_usage(9).await.unwrap(), 0);
+}
+
+/// Records a read of `folder` at the current time.
+async fn read_now(world: &World, metadata: &Metadata, number: u64, folder: &str) {
+    let mut batch = batch(world, number);
+    batch.reads = vec![FolderRead {
+        bucket: metadata.bucket("films").await.unwrap().id,
+        folder: folder.to_owned(),
+        day_ms: start_of_day(batch.at_ms),
+    }];
+    metadata.add_usage(&batch).await.unwrap();
+}
+
+/// The day of each folder's last read, counted from the start of the story, and whether it is exact.
+async fn last_reads(metadata: &Metadata, bucket: &str) -> Vec<(Option<u64>, bool)> {
+    let bucket = metadata.bucket(bucket).await.unwrap();
+    let page = metadata.folder_usage(&bucket, None, false).await.unwrap();
+    let day = |ms: u64| (ms - start_of_day(START_MS)) / DAY_MS;
+    let folders = page.folders.iter();
+    Vec::from_iter(folders.map(|it| (it.last_read_ms.map(day), it.is_exact)))
+}
+
+/// Creates the bucket `films`, with a folder that was read on day 0 and one that was never read.
+async fn create_films(world: &World) {
+    world.metadata.add_usage(&batch(world, 1)).await.unwrap();
+    world.bucket("films").await;
+    world.put("films", "a/1", 10, "e").await;
+    world.put("films", "b/1", 10, "e").await;
+    read_now(world, &world.metadata, 2, "a/").await;
+    let reads = last_reads(&world.metadata, "films").await;
+    assert_eq!(reads, [(Some(0), true), (None, true)]);
+}
+
+#[test]
+fn no_folder_looks_colder_after_a_restore() {
+    on_sqlite(|world| async move {
+        create_films(&world).await;
+        let folder = tempfile::tempdir().unwrap();
+        let (file, database) = (folder.path().join("backup"), folder.path().join("new.db"));
+        std::fs::write(&file, image(&world.metadata).await).unwrap();
+        world.clock.advance_ms(DAY_MS);
+        read_now(&world, &world.metadata, 3, "b/").await;
+        world.clock.advance_ms(DAY_MS);
+        let restored = restore(Restore {
+            content: std::fs::File::open(&file).unwrap(),
+            file,
+            into: RestoreTarget::Sqlite(database.clone()),
+            file_stores: Vec::new(),
+            cluster: None,
+            now_ms: world.metadata.now_ms(),
+            revocations: Revocations::default(),
+        });
+        restored.await.unwrap();
+        let config = MetadataConfig::new(format!("sqlite:{}", database.display()));
+        let opened = Metadata::open(&config, region(), world.clock.clone());
+        let metadata = opened.await.unwrap();
+
+        world.clock.advance_ms(DAY_MS);
+        let bound = (Some(2), false);
+        assert_eq!(last_reads(&metadata, "films").await, [bound, bound]);
+        assert!(metadata.confirm_reconciled().await.unwrap());
+        assert_eq!(last_reads(&metadata, "films").await, [bound, bound]);
+        read_now(&world, &metadata, 4, "a/").await;
+        let reads = last_reads(&metadata, "films").await;
+        assert_eq!(reads, [(Some(3), true), bound]);
+        metadata.close().await;
+    });
+}
+
+#[test]
+fn lost_reads_bound_only_older_buckets_on_sqlite() {
+    on_sqlite(lost_reads_bound_only_older_buckets);
+}
+
+/// The journal of PostgreSQL pauses while a claim is open.
+#[test]
+fn lost_reads_bound_only_older_buckets_on_postgres() {
+    on_postgres_unjournalled(lost_reads_bound_only_older_buckets);
+}
+
+/// A forced claim enters the reconcile state in the same way as a detected rollback.
+async fn lost_reads_bound_only_older_buckets(world: World) {
+    let metadata = &world.metadata;
+    create_films(&world).await;
+    world.clock.advance_ms(DAY_MS);
+    metadata.force_claim().await.unwrap();
+    world.clock.advance_ms(DAY_MS);
+    world.bucket("later").await;
+    world.put("later", "a/1", 10, "e").await;
+    for is_pending in [true, false] {
+        assert_eq!(last_reads(metadata, "films").await, [(Some(1), false); 2]);
+        assert_eq!(last_reads(metadata, "later").await, [(None, true)]);
+        assert_eq!(metadata.confirm_reconciled().await.unwrap(), is_pending);
+    }
 }

@@ -29,6 +29,7 @@ use crate::engine::apply::json;
 use crate::error::Result;
 use crate::recovery::row_journal::{RegionJournal, state};
 use crate::sql::{Tx, values};
+use crate::usage::note_lost_reads;
 
 /// The id of the placeholder row in `backups`.
 pub(crate) const BACKUP_ROW_ID: Uuid = Uuid::max();
@@ -181,11 +182,12 @@ pub async fn confirm_discarding(
     tx: &mut Tx<'_>,
     discarded_names: &[String],
 ) -> Result<Option<Vec<RestorePoint>>> {
-    if horizon::reconcile_pending(tx).await?.is_none() {
+    let Some(pending_since_ms) = horizon::reconcile_pending(tx).await? else {
         return Ok(None);
-    }
+    };
     let mut ledger = lock(tx).await?;
     let discarded = ledger.confirm(discarded_names)?;
+    note_lost_reads(tx, pending_since_ms).await?;
     tx.execute(
         "DELETE FROM meta WHERE name = 'reconcile_pending' OR (name = $1 AND value = $2)",
         values![ASYNCHRONOUS_ROW, PROMOTED],
