@@ -168,6 +168,21 @@ def test_the_file_covers_the_whole_bucket(kind, receiver):
         assert not any(f"\n{it} = " in store.admin("export") for it in ["cors", "encryption", "tags", "events", "website"])
 
 
+def test_a_webhook_in_use_is_not_pruned_and_the_dry_run_says_so(receiver):
+    with Serve() as store:
+        set_up(store, receiver)
+        # A webhook stays while a bucket uses it, whether or not the file has that bucket.
+        other = "[[webhook]]\nname = 'other'\nurl = 'https://b.example'\n"
+        apply(store, other)
+        site = "[[bucket]]\nname = 'site'\naccount = 'lab'\n"
+        new_rule = "events = [{ webhook = 'jobs', on = ['s3:ObjectRemoved:*'] }]"
+        for rest, planned in [("", []), (site, []), (site + new_rule, ["set the events of bucket site"])]:
+            for option, code in [("--check", 3), ("--dry-run", 0), ("", 0)]:
+                result = report(store, other + rest, f"--prune {option}", code)
+                assert [it["what"] for it in result["changes"] if "webhook" in it["what"] or "events" in it["what"]] == planned
+                assert {"what": "webhook jobs", "reason": "bucket site uses it"} in result["left"]
+
+
 def test_the_id_of_a_deleted_account_goes_to_no_other_team():
     with Serve() as store:
         text = f"[[account]]\nname = 'lab'\nid = '{LAB}'"

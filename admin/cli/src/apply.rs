@@ -83,6 +83,7 @@ const MAX_NOTES_PER_REQUEST: usize = 200;
 struct Run<'a> {
     admin: &'a Admin,
     file: ClusterFile,
+    prune: bool,
     retry: RetryTimer,
 }
 
@@ -137,6 +138,7 @@ impl Admin {
         let mut run = Run {
             admin: self,
             file,
+            prune: args.prune,
             retry: RetryTimer {
                 deadline: now + WAIT_TIMEOUT,
                 next_line: now,
@@ -301,6 +303,7 @@ impl Run<'_> {
             ..Cluster::default()
         };
         self.read_optional(&mut cluster).await?;
+        self.read_webhook_users(&mut cluster).await;
         self.read_histories(&mut cluster).await?;
         self.read_access(&mut cluster).await?;
         Ok(cluster)
@@ -397,6 +400,20 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Reads the events of all buckets if a webhook may be pruned. A bucket that the key may not
+    /// read is skipped, because the server refuses to delete a webhook in use anyway.
+    async fn read_webhook_users(&mut self, cluster: &mut Cluster) {
+        if !self.prune || plan::webhooks::prunable(&self.file, cluster).is_empty() {
+            return;
+        }
+        for bucket in &cluster.buckets {
+            let request = api::GetBucketConfiguration::new(&bucket.name).request();
+            if let Ok(view) = self.get(request).await {
+                cluster.configurations.insert(bucket.name.clone(), view);
+            }
+        }
     }
 
     async fn read_histories(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {

@@ -83,7 +83,7 @@ pub(super) struct Cluster {
     /// The webhooks that lack the file's token.
     pub(super) outdated_tokens: Vec<String>,
     /// CORS rules, encryption, tags, events and website by bucket name, for the buckets where the
-    /// file sets any of them.
+    /// file sets any of them. If a webhook may be pruned, for all readable buckets.
     pub(super) configurations: BTreeMap<String, BucketConfiguration>,
     /// Read modes by bucket name, for the buckets whose read mode the file sets.
     pub(super) read_modes: BTreeMap<String, String>,

@@ -27,7 +27,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, 
             }
         }
     }
-    if options.prune && !file.webhook.is_empty() {
+    if options.prune {
         prune(file, cluster, options, plan);
     }
 }
@@ -63,9 +63,12 @@ fn update(
 }
 
 fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
-    let all = cluster.webhooks.iter().flatten();
-    for webhook in all.filter(|it| !is_named(file, &it.name)) {
+    for webhook in prunable(file, cluster) {
         let what = format!("webhook {}", webhook.name);
+        if let Some(bucket) = remaining_user(&webhook.name, file, cluster, plan) {
+            plan.leave(what, format!("bucket {bucket} uses it"));
+            continue;
+        }
         if !options.override_manual && !cluster.was_applied(&note_name(&webhook.name)) {
             plan.keep_manual_change(what, "it was created by hand");
             continue;
@@ -75,6 +78,35 @@ fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut
         plan.add_change(Stage::Prune, format!("delete {what}"), request)
             .showing([removal.deleting(["its undelivered events are dropped"])]);
     }
+}
+
+/// Returns the webhooks that are not in the file. A file without webhooks prunes none.
+pub(in crate::apply) fn prunable<'c>(
+    file: &ClusterFile,
+    cluster: &'c Cluster,
+) -> Vec<&'c WebhookView> {
+    let all = cluster.webhooks.iter().flatten();
+    all.filter(|it| !file.webhook.is_empty() && !is_named(file, &it.name))
+        .collect()
+}
+
+/// Returns a bucket that still sends events to `webhook` after the changes in `plan`.
+fn remaining_user<'c>(
+    webhook: &str,
+    file: &ClusterFile,
+    cluster: &'c Cluster,
+    plan: &Plan,
+) -> Option<&'c str> {
+    cluster.configurations.iter().find_map(|(bucket, now)| {
+        let change = format!("set the events of bucket {bucket}");
+        let is_changing = plan.changes.iter().any(|it| it.description == change);
+        let events = match file.bucket.iter().find(|it| it.name() == bucket.as_str()) {
+            Some(entry) if is_changing => &entry.events,
+            _ => &now.events,
+        };
+        let is_user = events.iter().flatten().any(|it| it.webhook == webhook);
+        is_user.then_some(bucket.as_str())
+    })
 }
 
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
