@@ -242,13 +242,20 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn full(history: &HistoryFacts) -> Option<Finding> {
-    let full = history.histories.iter().filter(|it| it.is_full);
-    let names: Vec<&str> = full.map(|it| it.bucket.as_str()).collect();
+    let mut full = history.histories.iter().filter(|it| it.is_full);
+    let names: Vec<&str> = full.clone().map(|it| it.bucket.as_str()).collect();
     let first = names.first()?;
+    let cause = match full.any(|it| it.settings.max_bytes.is_none()) {
+        true => " (by default, the byte quota of the bucket or its account)",
+        false => "",
+    };
     Some(Finding::new(
         Warning,
         Code::HistoryFull,
-        format!("history has reached its size limit in {}", buckets(&names)),
+        format!(
+            "history has reached its size limit in {}{cause}",
+            buckets(&names)
+        ),
         "New objects are refused there. Reads, deletes and restores work, and no history is dropped.",
         format!(
             "`holdfast admin history show {first}` shows the space. If the overwrites and deletes were intended, raise \

@@ -50,7 +50,7 @@ function retention(history) {
             bytes(settings.max_bytes),
             bar(kept.bytes / settings.max_bytes, "Limit used", history.is_full ? "critical" : "good"),
           ]
-          : "None",
+          : "The byte quota of the bucket or its account, if any",
       ],
       ["Change feed", settings.feed_seconds ? `Kept for ${span(settings.feed_seconds)}` : "Off"],
     ),
@@ -95,7 +95,7 @@ function change(history) {
         name: "size",
         label: "Size limit",
         value: settings.max_bytes ? exact(settings.max_bytes) : "",
-        hint: "While history alone holds this much, new objects are refused. Such as 500 GiB.",
+        hint: "While history alone holds this much, new objects are refused. Such as 500 GiB. If empty, the byte quotas apply.",
       },
       {
         name: "feed",

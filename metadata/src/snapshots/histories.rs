@@ -155,6 +155,7 @@ impl HistoryRow {
         self.save(tx).await
     }
 
+    /// The mode under the history's own size limit. `quota_limit::required_mode` adds the quotas.
     pub(super) fn mode(&self) -> HistoryMode {
         match self.settings.max_bytes {
             Some(limit) if self.kept.bytes >= limit => HistoryMode::Full,
@@ -229,6 +230,7 @@ impl Apply for SetHistory {
         for schedule in &self.settings.schedules {
             named::check_regions(tx, &bucket, &schedule.regions)?;
         }
+        let had_size_limit = row.settings.max_bytes.is_some();
         row.settings = self.settings.clone();
         row.schedule_due_ms = (!row.settings.schedules.is_empty()).then_some(0);
         let mut first = None;
@@ -239,7 +241,11 @@ impl Apply for SetHistory {
             row.window_cut = Some(row.last_cut);
         }
         feed::follow_settings(tx, &row).await?;
-        bucket.set_mode(tx, |it| it.history = row.mode()).await?;
+        // Otherwise the quotas decide, and the review applies them. A team must not be able to
+        // clear the flag by setting its window again.
+        if had_size_limit || row.settings.max_bytes.is_some() {
+            bucket.set_mode(tx, |it| it.history = row.mode()).await?;
+        }
         row.save_for_review(tx).await?;
         Ok(first)
     }

@@ -10,6 +10,7 @@ use holdfast_metadata_macros::command;
 
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
+use super::quota_limit::{from_outdated_histories, required_mode};
 use super::{HistorySettings, Schedule, feed, named};
 use crate::buckets;
 use crate::buckets::mode::HistoryMode;
@@ -49,7 +50,8 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
     // idle buckets cost nothing. They take buckets in random order, so that busy buckets can't
     // starve others. Restores, forks and copies take a few buckets in a fixed order, and further
     // buckets wait until those are done.
-    let sql = "WITH RECURSIVE pruned (bucket_id) AS (SELECT MIN(bucket_id) FROM dropped_cuts UNION ALL \
+    let sql = concat!(
+        "WITH RECURSIVE pruned (bucket_id) AS (SELECT MIN(bucket_id) FROM dropped_cuts UNION ALL \
         SELECT (SELECT MIN(later.bucket_id) FROM dropped_cuts AS later WHERE later.bucket_id > pruned.bucket_id) \
         FROM pruned WHERE bucket_id IS NOT NULL), \
         checked (bucket_id) AS (SELECT MIN(bucket_id) FROM kept_versions WHERE is_due = 1 UNION ALL \
@@ -58,6 +60,9 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         SELECT CAST(kind AS BIGINT), bucket_id FROM (\
         SELECT * FROM (SELECT 0 AS kind, bucket_id FROM histories WHERE review_due_ms <= $1 OR review_due_ms > $1 + $2 \
         ORDER BY review_due_ms, RANDOM() LIMIT 20) AS reviews \
+        UNION ALL SELECT * FROM (SELECT 0, histories.bucket_id ",
+        from_outdated_histories!(),
+        " ORDER BY RANDOM() LIMIT 20) AS outdated \
         UNION ALL SELECT * FROM (SELECT 1, bucket_id FROM pruned WHERE bucket_id IS NOT NULL ORDER BY RANDOM() LIMIT 20) AS prunings \
         UNION ALL SELECT * FROM (SELECT 2, bucket_id FROM checked WHERE bucket_id IS NOT NULL ORDER BY RANDOM() LIMIT 20) AS checks \
         UNION ALL SELECT * FROM (SELECT 3, bucket_id FROM restores WHERE is_running = 1 LIMIT 20) AS running \
@@ -65,7 +70,8 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         UNION ALL SELECT * FROM (SELECT 5, bucket_id FROM snapshot_copies AS copies WHERE complete_ms IS NULL \
         AND due_ms NOT BETWEEN $1 AND $1 + $2 AND cut = (SELECT MIN(cut) FROM snapshot_copies AS oldest \
         WHERE oldest.bucket_id = copies.bucket_id AND oldest.region = copies.region AND oldest.complete_ms IS NULL) \
-        ORDER BY due_ms LIMIT 20) AS copying) AS pending GROUP BY kind, bucket_id ORDER BY kind, bucket_id";
+        ORDER BY due_ms LIMIT 20) AS copying) AS pending GROUP BY kind, bucket_id ORDER BY kind, bucket_id"
+    );
     let now_ms = tx.now_ms();
     let rows = tx.fetch(sql, values![now_ms, 120_000_u64]).await?;
     rows.iter()
@@ -96,8 +102,9 @@ pub(super) async fn review_history(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
         cuts::drop_unneeded(tx, &history, MAX_REMOVED_PER_REVIEW).await? == MAX_REMOVED_PER_REVIEW;
     has_more |= feed::expire(tx, &history).await?;
     let mode = of_id(tx, bucket).await?.map(|it| it.mode);
-    let is_outdated = mode.is_some_and(|it| it.is_history_full() != history.is_full())
-        || is_unused(tx, &history).await?;
+    let is_full = required_mode(tx, &history).await? == HistoryMode::Full;
+    let is_outdated =
+        mode.is_some_and(|it| it.is_history_full() != is_full) || is_unused(tx, &history).await?;
     let is_timed = history.settings != HistorySettings::default();
     history.review_due_ms = match has_more {
         true => Some(0),
@@ -156,7 +163,7 @@ pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
     let Some(history) = HistoryRow::lock(tx, id).await? else {
         return Ok(());
     };
-    let mut mode = history.mode();
+    let mut mode = required_mode(tx, &history).await?;
     if is_unused(tx, &history).await? {
         mode = HistoryMode::Off;
         // Only the number of the last cut stays, for `enable_history`.

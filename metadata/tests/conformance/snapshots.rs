@@ -2,6 +2,7 @@
 
 mod model;
 mod ordering;
+mod quotas;
 mod regions;
 mod safe_points;
 
@@ -415,6 +416,14 @@ async fn a_restore_deletes_first_to_make_room_in_the_quota(world: World) {
         objects: None,
     };
     metadata.set_quota("b", quota).await.unwrap();
+    let large_history = HistorySettings {
+        max_bytes: Some(10_000),
+        ..HistorySettings::default()
+    };
+    metadata
+        .set_history("b", large_history, None)
+        .await
+        .unwrap();
     world.put("b", "doc", 100, "old").await;
     take(metadata, "b", "v1").await;
     world.delete("b", "doc").await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::plan::Feature;
 use crate::reference::{Bucket, Version};
@@ -84,7 +84,25 @@ impl Run {
             ..Bucket::default()
         };
         self.buckets.insert(alias(bucket, name), snapshot);
+        self.lift_history_limit(bucket);
         alias(bucket, name)
+    }
+
+    /// Keeps a byte quota from limiting the bucket's history. That limit acts seconds late, so the
+    /// reference can't predict its refusals.
+    pub(crate) fn lift_history_limit(&mut self, bucket: &str) {
+        let forks = self.buckets_where(|it| it.fork_of.as_deref() == Some(bucket));
+        let has_history = !forks.is_empty() || !self.snapshots_of(bucket).is_empty();
+        if has_history && self.buckets[bucket].quota.bytes.is_some() {
+            self.set_history_setting(bucket, "max_bytes", json!(1_u64 << 50));
+        }
+    }
+
+    fn set_history_setting(&mut self, bucket: &str, name: &str, value: Value) {
+        let path = format!("buckets/{bucket}/history");
+        let mut settings = self.admin("GET", &path, Value::Null)["settings"].clone();
+        settings[name] = value;
+        self.admin("PUT", &path, settings);
     }
 
     pub(crate) fn snapshots_of(&self, bucket: &str) -> Vec<String> {
@@ -187,8 +205,7 @@ impl Run {
         else {
             return;
         };
-        let settings = format!("buckets/{bucket}/history");
-        self.admin("PUT", &settings, json!({"feed_seconds": 3600}));
+        self.set_history_setting(&bucket, "feed_seconds", json!(3600));
         let before = self.buckets[&bucket].clone();
         self.traffic(Some(&bucket), 20);
         let after = &self.buckets[&bucket];
@@ -218,6 +235,6 @@ impl Run {
                 .first()
                 .map_or(Ok(()), |key| Err(format!("the feed lacks {key:?}")))
         });
-        self.admin("PUT", &settings, json!({}));
+        self.set_history_setting(&bucket, "feed_seconds", Value::Null);
     }
 }

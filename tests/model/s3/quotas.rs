@@ -29,6 +29,7 @@ impl Run {
             json!({"bytes": quota.bytes, "objects": quota.objects}),
         );
         self.bucket_mut(bucket).quota = quota;
+        self.lift_history_limit(bucket);
         self.compare_totals(&view);
     }
 

@@ -197,10 +197,14 @@ fn table(histories: &[HistoryView]) -> String {
 }
 
 fn size_limit(history: &HistoryView) -> String {
-    let limit = or_off(history.settings.max_bytes, bytes);
-    match history.is_full {
-        true => format!("{limit}, reached: new objects are refused"),
-        false => limit,
+    match (history.settings.max_bytes.map(bytes), history.is_full) {
+        (Some(limit), true) => format!("{limit}, reached: new objects are refused"),
+        (Some(limit), false) => limit,
+        (None, true) => {
+            "the bucket's or account's byte quota, exceeded: new objects are refused until history shrinks or --max-size is set"
+                .to_owned()
+        }
+        (None, false) => "the bucket's or account's byte quota, if any".to_owned(),
     }
 }
 

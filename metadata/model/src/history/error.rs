@@ -43,8 +43,9 @@ pub enum HistoryError {
     CursorTooOld,
     /// The bucket's history has reached its size limit.
     #[error(
-        "the bucket's history has reached its size limit, so new objects are refused: raise the limit with \
-         `holdfast admin history set`, or wait until snapshots expire"
+        "the bucket's history has reached its size limit, which by default is the byte quota of the bucket or of its \
+         account, so new objects are refused: delete snapshots, shorten the history window, or raise the limit with \
+         `holdfast admin history set --max-size`"
     )]
     Full,
 }

@@ -22,7 +22,7 @@ pub struct HistorySettings {
     /// The snapshot schedules, at most one per interval.
     pub schedules: Vec<Schedule>,
     /// The size limit. New objects are rejected while this many bytes belong only to past states,
-    /// and to no current object.
+    /// and to no current object. Without it, the byte quotas of the bucket and its account apply.
     pub max_bytes: Option<u64>,
     /// How long changes stay available in the bucket's change feed.
     pub feed_seconds: Option<u64>,

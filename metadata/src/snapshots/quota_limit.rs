@@ -1,0 +1,83 @@
+//! The default size limit of history, which follows the byte quotas.
+//!
+//! History counts towards no quota, but a team can start it with S3 requests. So a bucket's history
+//! that has no size limit of its own may be as large as the bucket's byte quota. All such histories
+//! of an account together may be as large as the account's byte quota. Beyond either, the bucket
+//! refuses new objects. A size limit replaces both, and only an administrator can set one.
+//!
+//! Only a bucket with a window, a snapshot or a fork refuses objects, because writes to any other
+//! bucket add no history. The audit log's bucket is exempt, as it is from quotas.
+//!
+//! Requests read only the bucket's flag. The history worker compares the flags with this rule at
+//! each step, so a command that changes a quota does not have to notify it.
+
+use super::histories::HistoryRow;
+use crate::buckets::mode::HistoryMode;
+use crate::error::Result;
+use crate::sql::{Tx, values};
+
+/// Whether the row `$row` of `histories` has no size limit of its own.
+macro_rules! has_no_size_limit {
+    ($row:literal) => {
+        concat!(
+            "(",
+            $row,
+            ".settings = '{}' OR ",
+            $row,
+            r#".settings LIKE '%"max_bytes":null%')"#
+        )
+    };
+}
+pub(super) use has_no_size_limit;
+
+/// Whether the row `histories` of the row `buckets` is full because of a quota. May be NULL for no.
+/// The accounts' totals are summed at most once per statement, and only for an owner with a quota.
+macro_rules! exceeds_quota {
+    () => {
+        concat!(
+            "(histories.kept_bytes > buckets.quota_bytes OR ((SELECT accounts.quota_bytes FROM accounts \
+             WHERE accounts.account_id = COALESCE(buckets.owner_id, '100000000001')) IS NOT NULL \
+             AND COALESCE(buckets.owner_id, '100000000001') IN (SELECT accounts.account_id FROM histories AS counted \
+             JOIN buckets AS owned ON owned.bucket_id = counted.bucket_id \
+             JOIN accounts ON accounts.account_id = COALESCE(owned.owner_id, '100000000001') WHERE ",
+            $crate::snapshots::quota_limit::has_no_size_limit!("counted"),
+            " GROUP BY accounts.account_id, accounts.quota_bytes HAVING SUM(counted.kept_bytes) > accounts.quota_bytes))) \
+             AND (histories.window_cut IS NOT NULL \
+             OR (SELECT 1 FROM snapshots WHERE snapshots.bucket_id = histories.bucket_id AND NOT (",
+            $crate::snapshots::safe_points::recover::is_loss_snapshot!(),
+            ") LIMIT 1) IS NOT NULL \
+             OR (SELECT 1 FROM forks WHERE forks.base_bucket_id = histories.bucket_id LIMIT 1) IS NOT NULL) \
+             AND (SELECT 1 FROM bucket_settings AS mark WHERE mark.bucket_id = histories.bucket_id \
+             AND mark.name = 'audit_log') IS NULL"
+        )
+    };
+}
+pub(super) use exceeds_quota;
+
+/// Selects the histories without a size limit whose bucket's flag differs from [`required_mode`].
+/// The two lowest bits of `history_flags` are the [`HistoryMode`].
+macro_rules! from_outdated_histories {
+    () => {
+        concat!(
+            "FROM histories JOIN buckets ON buckets.bucket_id = histories.bucket_id WHERE ",
+            $crate::snapshots::quota_limit::has_no_size_limit!("histories"),
+            " AND (COALESCE(buckets.history_flags, 0) % 4 = 3) <> COALESCE(",
+            $crate::snapshots::quota_limit::exceeds_quota!(),
+            ", FALSE)"
+        )
+    };
+}
+pub(super) use from_outdated_histories;
+
+/// Returns the mode that follows from the history's own size limit, or else from the quotas.
+pub(super) async fn required_mode(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<HistoryMode> {
+    let sql = concat!(
+        "SELECT 1 FROM histories JOIN buckets ON buckets.bucket_id = histories.bucket_id \
+         WHERE histories.bucket_id = $1 AND ",
+        exceeds_quota!()
+    );
+    if history.settings.max_bytes.is_none() && tx.exists(sql, values![history.bucket.0]).await? {
+        return Ok(HistoryMode::Full);
+    }
+    Ok(history.mode())
+}
