@@ -62,12 +62,15 @@ export function deletedCard(bucket, folder, page) {
   };
   // A folder's row describes only its first deleted file.
   const example = (it) => it.folder && it.key !== it.folder && h("small.muted", " for ", name(label(it.key)));
+  // A deleted file has no size if it can't be restored.
+  const action = (it) =>
+    it.folder || it.size !== null ? restoreButton(bucket, pathOf(it), null, label(pathOf(it))) : badge("Not kept");
   const rows = table([
     ["Name", link],
-    ["Size", (it) => !it.folder && bytes(it.size), "number wide"],
+    ["Size", (it) => !it.folder && it.size !== null && bytes(it.size), "number wide"],
     ["Deleted", (it) => exactDate(it.time_ms), "wide"],
     ["By", (it) => [author(it), example(it)]],
-    ["", (it) => restoreButton(bucket, pathOf(it), null, label(pathOf(it))), "end"],
+    ["", action, "end"],
   ], page.entries);
   const more = async () => fill(box, deletedCard(bucket, folder, await deletedIn(bucket, folder, page)));
   const box = h(

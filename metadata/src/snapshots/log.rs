@@ -3,7 +3,8 @@
 //!
 //! A row has a key's object at a *cut*, a consistent state of the bucket, and the changes of the key
 //! until the next cut. An object that was replaced before any cut saw it has an event, but can't be
-//! restored.
+//! restored unless it is still a version. [`last_deletions`] decides who deleted a key and which
+//! object comes back, for both a folder's list and its restore.
 //!
 //! A process of release 0.23.0 records no change, even in a row that has others. So the objects
 //! decide what happened: a write or deletion without a recorded change is listed without an author.
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::histories::HistoryRow;
+use super::kept::UID;
 use super::listing::folders::{keys_in_history, keys_of_deleted_folders};
 use super::undo_log::history_columns;
 use super::view::{PRESENT, View};
@@ -25,7 +27,7 @@ use crate::error::Result;
 use crate::model::{Bucket, ChangeCause, ChangeEvent, Logged, Version, Versioning};
 use crate::objects::listing::scan::MAX_PAGE;
 use crate::objects::lookup::versions::{self, version_columns};
-use crate::sql::{Row, Tx, values};
+use crate::sql::{ListSql, Row, Tx, list, values};
 
 /// A change as a row of `history` stores it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,9 +83,10 @@ pub(super) use log_columns;
 
 /// A row of `history`.
 pub(super) struct LogRow {
+    key: Vec<u8>,
     cut: u64,
     /// The key's object at the cut.
-    pub(super) object: Option<Version>,
+    object: Option<Version>,
     first_change_ms: u64,
     /// The oldest first.
     changes: Vec<RecordedChange>,
@@ -98,6 +101,7 @@ impl LogRow {
         let changes: Vec<_> = changes.collect::<Result<_, _>>().unwrap_or_default();
         let count = row.optional_number(17)?.unwrap_or(0) + 1;
         Ok(Self {
+            key: row.bytes(2)?,
             cut: row.number(15)?,
             object: row
                 .optional_uuid(0)?
@@ -110,14 +114,20 @@ impl LogRow {
     }
 
     /// Returns the recorded change that left the key without an object, given that it has none after
-    /// this row. Later deletions, such as a second delete marker, deleted nothing.
-    fn recorded_deletion(&self) -> Option<&Event> {
-        let newest_first = self.changes.iter().rev().map(|it| &it.event);
-        let deletions =
-            newest_first.take_while(|it| !matches!(it.action, Action::Written | Action::Changed));
-        deletions
-            .take(if self.omitted > 0 { 1 } else { usize::MAX })
-            .last()
+    /// this row. A second delete marker, or the removal of one, deleted nothing. A deletion by
+    /// version id may uncover an older version, so a delete marker that follows it does count.
+    fn recorded_deletion(&self) -> Option<&RecordedChange> {
+        use Action::{Changed, Deleted, MarkerDeleted, Written};
+        let consecutive = if self.omitted > 0 { 1 } else { usize::MAX };
+        let mut found: Option<&RecordedChange> = None;
+        for change in self.changes.iter().rev().take(consecutive) {
+            match (change.event.action, found.map(|it| it.event.action)) {
+                (Written | Changed, _) => break,
+                (_, None | Some(MarkerDeleted)) | (Deleted, Some(Deleted)) => found = Some(change),
+                _ => break,
+            }
+        }
+        found
     }
 
     fn unrecorded_deletion(&self) -> Event {
@@ -133,6 +143,80 @@ impl LogRow {
             size: None,
         }
     }
+}
+
+/// The change that left a key without an object.
+pub(super) struct Deletion {
+    event: Event,
+    /// The object that a restore brings back, if any is kept.
+    pub(super) object: Option<Version>,
+    /// A cut that has the object.
+    cut: Option<u64>,
+}
+
+/// Returns the last deletion from the view's cut up to `until` of each key, which must have no
+/// object at `until`. Its object is the version that its delete marker hid, or else the key's last
+/// object at a cut.
+pub(super) async fn last_deletions(
+    tx: &mut Tx<'_>,
+    view: &View,
+    keys: &[Vec<u8>],
+    until: u64,
+) -> Result<BTreeMap<Vec<u8>, Deletion>> {
+    let (mut deletions, mut markers, mut without_object) =
+        (BTreeMap::new(), Vec::new(), Vec::new());
+    for row in view.last_rows_that_had_objects(tx, keys, until).await? {
+        let change = row.recorded_deletion();
+        // A row's only change hid the row's own object.
+        if row.changes.len() > 1 {
+            markers.extend(change.and_then(|it| it.uid));
+        }
+        let event = change.map_or_else(|| row.unrecorded_deletion(), |it| it.event.clone());
+        let (cut, object) = (row.object.is_some().then_some(row.cut), row.object);
+        if object.is_none() {
+            without_object.push(row.key.clone());
+        }
+        deletions.insert(row.key, Deletion { event, object, cut });
+    }
+    for row in view.last_objects(tx, &without_object, until).await? {
+        if let Some(deletion) = deletions.get_mut(&row.key) {
+            (deletion.object, deletion.cut) = (row.object, Some(row.cut));
+        }
+    }
+    for hidden in hidden_versions(tx, &markers).await? {
+        if let Some(deletion) = deletions.get_mut(&hidden.key)
+            && deletion
+                .object
+                .as_ref()
+                .is_none_or(|it| it.uid != hidden.uid)
+        {
+            (deletion.object, deletion.cut) = (Some(hidden), None);
+        }
+    }
+    Ok(deletions)
+}
+
+/// Returns the versions that these delete markers made noncurrent. If such a version was deleted
+/// since, the older one below it does not count: it may never have been visible in the window.
+async fn hidden_versions(tx: &mut Tx<'_>, markers: &[Uuid]) -> Result<Vec<Version>> {
+    static HIDDEN: ListSql = ListSql::new(
+        UID,
+        concat!(
+            "SELECT ",
+            version_columns!(),
+            " FROM (SELECT marker.last_modified_ms AS hidden_ms, (SELECT below.uid FROM versions AS below \
+             WHERE below.bucket_id = marker.bucket_id AND below.key = marker.key AND below.sequence < marker.sequence \
+             ORDER BY below.key, below.sequence DESC LIMIT 1) AS hidden_uid \
+             FROM versions AS marker WHERE marker.uid {IN_LIST}) AS markers CROSS JOIN versions \
+             WHERE uid = hidden_uid AND is_marker = 0 AND noncurrent_since_ms >= hidden_ms"
+        ),
+    );
+    if markers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let uids = list(markers.iter().map(|uid| [hex::encode(uid.as_bytes())]))?;
+    let rows = tx.fetch(HIDDEN.text(tx.dialect()), values![&uids]).await?;
+    rows.iter().map(versions::read).collect()
 }
 
 fn entry(key: &[u8], event: Event) -> HistoryEntry {
@@ -268,8 +352,9 @@ pub async fn key_history(
     })
 }
 
-/// The deleted keys below `prefix` whose last object is in the window, in key order. A page examines
-/// up to 1,000 names. With `by_folder`, a subfolder is one entry, if it has no object left.
+/// The deleted keys below `prefix` whose deletion is in the window, in key order. A page examines
+/// up to 1,000 names. With `by_folder`, a subfolder is one entry, if it has no object left. An
+/// entry's size is that of the object that a restore brings back, and `None` if none is kept.
 #[query(snapshot)]
 pub async fn deleted_keys(
     tx: &mut Tx<'_>,
@@ -305,30 +390,16 @@ pub async fn deleted_keys(
     let present = View::at(tx, bucket, None).await?;
     let existing = present.objects(tx, &keys).await?;
     keys.retain(|it| !existing.contains_key(it));
-    let rows = present
-        .with_cut(first_cut)
-        .last_objects(tx, &keys, PRESENT)
-        .await?;
-    let deleted = |row: &LogRow| {
-        let object = row.object.as_ref()?;
-        let event = row
-            .recorded_deletion()
-            .cloned()
-            .unwrap_or_else(|| row.unrecorded_deletion());
-        Some(HistoryEntry {
-            folder: folder_of(&object.key).map(|it| String::from_utf8_lossy(&it).into_owned()),
-            point: Some(Point::Cut(row.cut).to_string()),
-            ..entry(
-                &object.key,
-                Event {
-                    size: Some(object.size),
-                    ..event
-                },
-            )
-        })
-    };
-    let mut entries = Vec::from_iter(rows.iter().filter_map(deleted));
-    entries.sort_by(|a, b| a.key.cmp(&b.key));
+    let window = present.with_cut(first_cut);
+    let mut entries = Vec::new();
+    for (key, mut deletion) in last_deletions(tx, &window, &keys, PRESENT).await? {
+        deletion.event.size = deletion.object.map(|it| it.size);
+        entries.push(HistoryEntry {
+            folder: folder_of(&key).map(|it| String::from_utf8_lossy(&it).into_owned()),
+            point: deletion.cut.map(|it| Point::Cut(it).to_string()),
+            ..entry(&key, deletion.event)
+        });
+    }
     Ok(HistoryPage {
         entries,
         next,

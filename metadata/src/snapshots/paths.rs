@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::diff::{self, WrittenKeys};
 use super::listing::folders::keys_in_history;
+use super::log::last_deletions;
 use super::view::{PRESENT, View};
 use super::{DiffCursor, DiffEntry, DiffPage, RestoreRequest};
 use crate::error::Result;
@@ -94,8 +95,8 @@ pub(super) async fn written(
     let mut before = if only_deleted {
         let deleted = Vec::from_iter(keys.iter().filter(|it| !after.contains_key(*it)).cloned());
         after.clear();
-        let rows = view.last_objects(tx, &deleted, until).await?;
-        let objects = rows.into_iter().filter_map(|row| row.object);
+        let deletions = last_deletions(tx, view, &deleted, until).await?;
+        let objects = deletions.into_values().filter_map(|it| it.object);
         objects.map(|it| (it.key.clone(), it)).collect()
     } else {
         view.objects(tx, &keys).await?

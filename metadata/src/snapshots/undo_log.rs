@@ -110,6 +110,18 @@ macro_rules! history_columns {
 }
 pub(super) use history_columns;
 
+/// Whether the key of a row of `history` had an object at the row's cut, or got one and changed
+/// again before the next cut. Removing a delete marker counts, because it may uncover a version.
+/// An author's name can't match, because JSON escapes its quotes.
+macro_rules! had_object {
+    () => {
+        "(uid IS NOT NULL OR earlier_changes LIKE '%\"action\":\"written\"%' \
+         OR earlier_changes LIKE '%\"action\":\"marker-deleted\"%' \
+         AND last_change NOT LIKE '%\"action\":\"marker-deleted\"%')"
+    };
+}
+pub(super) use had_object;
+
 /// Reads a version that history refers to. Any of its rows will do, because they differ only in
 /// their tags, ACL and storage class.
 pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::log::{LogRow, log_columns};
-use super::undo_log::history_columns;
+use super::undo_log::{had_object, history_columns};
 use super::{Point, cuts};
 use crate::buckets;
 use crate::error::{MetadataError, Result};
@@ -241,11 +241,44 @@ impl View {
             "AND cut >= $3 AND cut < $4 AND uid IS NOT NULL ORDER BY key DESC, cut DESC",
             "TRUE"
         );
+        self.log_rows(tx, &LAST, keys, until).await
+    }
+
+    /// Like [`Self::last_objects`], but an object that lived only between two cuts counts too.
+    pub(super) async fn last_rows_that_had_objects(
+        &self,
+        tx: &mut Tx<'_>,
+        keys: &[Vec<u8>],
+        until: u64,
+    ) -> Result<Vec<LogRow>> {
+        static LAST: [ListSql; 2] = of_each_key!(
+            log_columns!(),
+            "history",
+            concat!(
+                "AND cut >= $3 AND cut < $4 AND ",
+                had_object!(),
+                " ORDER BY key DESC, cut DESC"
+            ),
+            "TRUE"
+        );
+        self.log_rows(tx, &LAST, keys, until).await
+    }
+
+    async fn log_rows(
+        &self,
+        tx: &mut Tx<'_>,
+        both: &'static [ListSql; 2],
+        keys: &[Vec<u8>],
+        until: u64,
+    ) -> Result<Vec<LogRow>> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
         let (keys, dialect) = (
             list(keys.iter().map(|key| [hex::encode(key)]))?,
             tx.dialect(),
         );
-        let sql = LAST[usize::from(dialect == Dialect::Postgres)].text(dialect);
+        let sql = both[usize::from(dialect == Dialect::Postgres)].text(dialect);
         let rows = tx
             .fetch(sql, values![&keys, self.bucket().0, self.cut(), until])
             .await?;

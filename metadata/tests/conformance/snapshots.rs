@@ -1,5 +1,6 @@
 //! Snapshots, windows, schedules, locks, restores, forks and change feeds.
 
+mod deleted_files;
 mod model;
 mod ordering;
 mod quotas;

@@ -328,9 +328,11 @@ fn entry_line(entry: &HistoryEntry, is_in_folder: bool) -> String {
     details.extend(
         (entry.omitted > 0).then(|| format!("after {}", count(entry.omitted, "unlisted change"))),
     );
+    // A deleted file has no size if it can't be restored.
+    let no_size = if is_in_folder { "not kept" } else { "" };
     let (at, size) = (
         time(event.time_ms),
-        event.size.map(bytes).unwrap_or_default(),
+        event.size.map_or_else(|| no_size.to_owned(), bytes),
     );
     let line = format!(
         "{at}  {action:15}  {by:20}  {size:>8}  {}",

@@ -15,6 +15,7 @@ use crate::objects::listing::scan::{Scan, successor};
 use crate::objects::listing::visible_from;
 use crate::objects::lookup::versions::{is_visible, version_columns};
 use crate::placement::reencode::queries::end_of;
+use crate::snapshots::undo_log::had_object;
 use crate::snapshots::view::{PRESENT, View};
 use crate::sql::{Reads, Statement, Tx, values};
 
@@ -187,7 +188,9 @@ pub(crate) async fn keys_of_deleted_folders(
             concat!(
                 "SELECT key FROM history WHERE bucket_id = $1 AND key >= $2 AND key < CASE WHEN ",
                 $visible!("$2"),
-                " < $3 THEN $2 ELSE $3 END AND cut + 0 >= $4 AND uid IS NOT NULL ORDER BY key, cut LIMIT 1"
+                " < $3 THEN $2 ELSE $3 END AND cut + 0 >= $4 AND ",
+                had_object!(),
+                " ORDER BY key, cut LIMIT 1"
             )
         };
     }
