@@ -31,6 +31,13 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct PinArgs {
     #[command(subcommand)]
     command: PinCommand,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// The options of the commands that are S3 clients.
+#[derive(Debug, Args)]
+pub(crate) struct ClientArgs {
     /// The S3 address [default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or http://127.0.0.1:9000].
     #[arg(
         long,
@@ -38,10 +45,10 @@ pub struct PinArgs {
         visible_alias = "endpoint-url",
         value_name = "URL"
     )]
-    endpoint: Option<String>,
+    pub(crate) endpoint: Option<String>,
     /// Print JSON.
     #[arg(long, global = true)]
-    json: bool,
+    pub(crate) json: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -108,9 +115,9 @@ impl PinArgs {
     /// # Errors
     /// If a request fails, or an awaited pin can't become ready.
     pub async fn run(self) -> anyhow::Result<()> {
-        let client = connect(self.endpoint)?;
+        let (client, is_json) = (connect(self.client.endpoint)?, self.client.json);
         let print = |json: serde_json::Result<String>, text: String| {
-            out(&if self.json { json? + "\n" } else { text })
+            out(&if is_json { json? + "\n" } else { text })
         };
         match self.command {
             PinCommand::Create {
@@ -132,7 +139,7 @@ impl PinArgs {
                     .next()
                     .context("the response has no pin")?;
                 if wait {
-                    status = wait_until_settled(&client, status, timeout, self.json).await?;
+                    status = wait_until_settled(&client, status, timeout, is_json).await?;
                     if status.objects == 0 {
                         let _expires_anyway =
                             pin.request(&client, "x-holdfast-pin-delete").send().await;

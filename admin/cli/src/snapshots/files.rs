@@ -16,7 +16,7 @@ use super::OrOff;
 use super::changes::key_line;
 use super::restore::report_restore;
 use super::text::{JsonPages, exact, printable, time};
-use crate::regions::pin::{Location, connect, parse_location};
+use crate::regions::pin::{ClientArgs, Location, connect, parse_location};
 use crate::{out, out_while_read};
 
 /// The arguments of `holdfast history`.
@@ -24,17 +24,8 @@ use crate::{out, out_while_read};
 pub struct FilesArgs {
     #[command(subcommand)]
     command: FilesCommand,
-    /// The S3 address [default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or http://127.0.0.1:9000].
-    #[arg(
-        long,
-        global = true,
-        visible_alias = "endpoint-url",
-        value_name = "URL"
-    )]
-    endpoint: Option<String>,
-    /// Print JSON.
-    #[arg(long, global = true)]
-    json: bool,
+    #[command(flatten)]
+    client: ClientArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -100,7 +91,7 @@ impl FilesArgs {
     /// # Errors
     /// If a request fails, or a restore skips a file.
     pub async fn run(self) -> anyhow::Result<()> {
-        let (client, json) = (&connect(self.endpoint)?, self.json);
+        let (client, json) = (&connect(self.client.endpoint)?, self.client.json);
         let path = |place| Path {
             client,
             place,
