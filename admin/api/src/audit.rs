@@ -79,8 +79,9 @@ impl FoundEventView {
     }
 }
 
-/// Returns `cursor` with one process's new position in front. The other positions are kept, so a
-/// process that misses a page can resume.
+/// Returns `cursor` with one process's new position in front. A cursor is a `.`-separated list with
+/// one trace position per process. The other positions are kept, so a process that misses a page
+/// can resume.
 pub fn advanced(cursor: &str, position: &str) -> String {
     let others = cursor
         .split('.')

@@ -114,7 +114,8 @@ impl Options {
 pub enum WorkerChoice {
     /// The first reachable worker.
     Any,
-    /// Every live worker gets the request, because any of them may hold the lease.
+    /// Every live worker gets the request, because any of them may hold the lease (the exclusive
+    /// right to run a background task).
     All,
     /// The holder of the lease for webhook deliveries.
     Notifier,

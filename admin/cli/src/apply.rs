@@ -402,8 +402,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Reads the events of all buckets if a webhook may be pruned. A bucket that the key may not
-    /// read is skipped, because the server refuses to delete a webhook in use anyway.
+    /// Reads the notification rules of all buckets if a webhook may be pruned. A bucket that the
+    /// access key may not read is skipped, because the server refuses to delete a webhook in use
+    /// anyway.
     async fn read_webhook_users(&mut self, cluster: &mut Cluster) {
         if !self.prune || plan::webhooks::prunable(&self.file, cluster).is_empty() {
             return;

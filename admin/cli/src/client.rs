@@ -47,7 +47,8 @@ pub(super) struct Client {
 pub(super) struct ApiResponse<V> {
     status: StatusCode,
     body: Bytes,
-    /// For a 403, the refused key and where it was found.
+    /// For a 403 response: the id of the access key that signed the request, and where that key was
+    /// found.
     signer: Option<String>,
     view: PhantomData<fn() -> V>,
 }

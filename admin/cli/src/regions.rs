@@ -186,8 +186,8 @@ impl Admin {
         }
     }
 
-    /// Scans all objects in batches, with a progress bar, and prints what losing the region would
-    /// cost.
+    /// Scans all objects in batches, with a progress bar, and prints the objects that would be lost
+    /// with the region.
     async fn plan(&self, PlanArgs { name, list }: PlanArgs) -> anyhow::Result<()> {
         let regions = self.fetch(api::ListRegions).await?;
         if !regions.regions.iter().any(|region| region.name == name) {
@@ -409,7 +409,7 @@ fn regions(view: &RegionsView) -> String {
 /// The version id under which the admin API lists a version that only history holds.
 const IN_HISTORY: &str = "in-history";
 
-/// Formats the effect on the metadata, with which a loss report begins.
+/// Formats the effect of a loss on the metadata. This is the first part of a loss report.
 pub(super) fn describe_metadata(losses: &[MetadataLossView]) -> String {
     let mut text = String::new();
     for loss in losses {

@@ -1,7 +1,8 @@
 //! `holdfast admin status`: gets the status, or a partial one when the database or the workers are down.
 //!
-//! A signature can't be checked without the database, and a gateway needs a worker for the full status. In both
-//! cases `/readyz?findings` still works for a client on the same machine.
+//! A signature can't be checked without the database, and a gateway needs a worker for the full
+//! status. If the database or the workers are down, `/readyz?findings` still works for a client on
+//! the same machine.
 //!
 //! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
 //! the next step. The *verdict* sums them up as healthy, warning or critical.
@@ -142,8 +143,9 @@ impl Admin {
     }
 }
 
-/// Completes only if the status is slow and the server can't use its database. Returns the server's
-/// findings if it shares them.
+/// Completes if the status is slow and the server's findings show that it can't use its database,
+/// and returns those findings. If the server shares no findings, completes with `None` after a
+/// longer wait.
 async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
     let is_outage = |finding: &Finding| match finding.code {
         Code::NoDatabaseLeader

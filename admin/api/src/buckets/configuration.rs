@@ -1,5 +1,5 @@
-//! The bodies for a bucket's CORS rules, default encryption, tags, events and website. The same
-//! types are the syntax of these settings in a cluster file.
+//! The request and response bodies for a bucket's CORS rules, default encryption, tags, events and
+//! website. `holdfast admin apply` parses these settings from its TOML file into the same types.
 
 pub mod s3;
 

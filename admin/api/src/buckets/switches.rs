@@ -79,7 +79,7 @@ pub struct SwitchText {
     pub turned_off: &'static str,
     /// The warning in a plan of `apply`, if turning it off deletes data.
     pub deleted_when_off: Option<&'static str>,
-    /// The label and the value in `bucket show`, if the value is not the default.
+    /// The label and the value that `bucket show` prints when the switch differs from its default.
     pub in_show: Option<(&'static str, &'static str)>,
 }
 

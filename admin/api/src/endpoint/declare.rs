@@ -9,9 +9,16 @@
 /// }
 /// ```
 ///
-/// A row has the name, the parameters of the path and after `;` those of the query, the method, the path, the types
-/// of both bodies, and any methods of [`Options`](super::Options). It defines the type
-/// `api::RemoveDrive` with the action `admin:RemoveDrive`. `holdfast-admin` gives it a handler with `handlers!`.
+/// A row has these parts, in order:
+///
+/// - The name.
+/// - The path parameters and, after `;`, the query parameters.
+/// - The method and the path.
+/// - The types of the request body and the response body.
+/// - Any methods of [`Options`](super::Options).
+///
+/// The example defines the type `api::RemoveDrive` with the action `admin:RemoveDrive`.
+/// `holdfast-admin` gives that type a handler with `handlers!`.
 macro_rules! endpoints {
     (@type $(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

@@ -48,7 +48,8 @@ fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
     changes
 }
 
-/// The documents in which references are resolved. Each method returns the breaking changes of one part, named `at`.
+/// The two OpenAPI documents, in which `$ref`s are resolved. Each method returns the breaking
+/// changes of one part of the API. `at` is that part's location, for the messages.
 struct Documents<'a> {
     old: &'a Value,
     new: &'a Value,
@@ -60,7 +61,7 @@ impl Documents<'_> {
             return vec![format!("{at} was removed")];
         }
         let mut changes = self.parameters(at, &old["parameters"], &new["parameters"]);
-        // Stored policies name the action.
+        // The action must not change, because stored IAM policies refer to it.
         for key in [
             "operationId",
             "x-holdfast-action",
@@ -118,8 +119,8 @@ impl Documents<'_> {
         changes
     }
 
-    /// Requires each old variant to match a new variant. If none matches, reports the differences
-    /// from the closest.
+    /// Requires each variant of the old schema to match a variant of the new one. If none matches,
+    /// reports the differences from the closest variant.
     fn schema(&self, at: &str, old: &Value, new: &Value) -> Vec<String> {
         let candidates = variants(self.new, new);
         let compare = |old: &Value| {

@@ -51,7 +51,7 @@ pub struct TrafficPeriod {
 }
 
 impl TrafficPeriod {
-    /// Applies a function to each pair of counters of two periods.
+    /// Combines the corresponding counters of two periods with the function `by`.
     pub fn combine(self, other: Self, by: fn(u64, u64) -> u64) -> Self {
         Self {
             start_ms: self.start_ms,

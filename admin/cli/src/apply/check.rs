@@ -1,11 +1,12 @@
 //! Finds the rights that a store grants beyond its cluster file, for `apply --check`.
 //!
 //! A plan covers only the settings that the file declares. This module reads every account and
-//! every bucket, and reports each principal, right and public access about which the file is
-//! silent. A key that may not read one of them fails the check with an error.
+//! every bucket, and reports each principal, right and public access that the file does not
+//! mention. The check fails with an error if the access key may not read an account or a bucket.
 //!
-//! A file can't declare root keys and ACLs. It lists the intended ones under `[check] accept`, by
-//! the names that they have in the report, and so does an export.
+//! A file can't declare root keys and ACLs. Instead it lists the intended ones under `[check]
+//! accept`, by the names that they have in the report. `holdfast admin export` writes that list
+//! too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,7 +99,8 @@ impl Admin {
     }
 }
 
-/// Reports the groups and policies of a user, group or role, except for the lists that its entry has.
+/// Reports the groups, attached policies and inline policies of a user, group or role. A list that
+/// the file's `entry` declares is skipped, because the plan covers it.
 fn rights(holder: &str, entity: &EntityView, entry: Option<&HolderEntry>) -> Vec<Remark> {
     let mut found = Vec::new();
     if entry.is_none_or(|it| it.groups.is_none()) {
@@ -155,7 +157,8 @@ fn bucket_policy(
     if entry.is_none_or(|it| it.access_policy.is_none()) {
         let policy = access.policy.as_deref();
         found.extend(policy.map(|it| document(format!("policy of bucket {name}"), it)));
-        // A name of its own, so that accepting a private policy does not accept a later public one.
+        // Public access is a separate item, so that accepting a private policy does not also accept
+        // a later public one.
         if policy.is_some() && access.otherwise_public {
             let reason = "its policy or ACL gives rights to everyone";
             found.push(remark(format!("public access to bucket {name}"), reason));

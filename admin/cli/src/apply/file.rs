@@ -84,7 +84,7 @@ pub(super) struct ClusterFile {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct CheckEntry {
-    /// The rights beyond the file that `--check` does not report, by their names in its report.
+    /// The undeclared rights that `--check` should not report, by their names in its report.
     pub(super) accept: BTreeSet<String>,
 }
 

@@ -162,9 +162,9 @@ pub(super) struct Change {
     pub(super) stage: Stage,
     /// Description of the change. It is unique, so it also identifies the change.
     pub(super) description: String,
-    /// The settings that it changes.
+    /// The old and new values of the settings that the change affects, for display.
     pub(super) differences: Vec<Difference>,
-    /// Its result in a dry run, if later changes depend on it.
+    /// The result that a dry run assumes for this change. It is set if later changes depend on it.
     effect: Option<Effect>,
     pub(super) request: ApiRequest,
 }
@@ -311,7 +311,8 @@ struct Setting {
     wanted: Option<String>,
     /// The default value, which the setting has until it is first changed.
     default_value: Option<String>,
-    /// Both values in plain words, if `now` and `wanted` are not fit to be read.
+    /// The two values in readable form, if `now` and `wanted` are unsuitable for display, as hashes
+    /// are.
     words: Option<Difference>,
 }
 
@@ -344,9 +345,9 @@ impl Setting {
         self.words.clone().unwrap_or_else(of_values)
     }
 
-    /// Adds the note for this setting. If the file has the setting, its value is noted once the
-    /// cluster has it. If the file omits the setting, the first value seen is noted. Should the
-    /// file add the setting later, a manual change in between is then detected.
+    /// Adds the note for this setting. If the file has the setting, the value is recorded once the
+    /// cluster has that value. If the file omits the setting, the first value seen is recorded. If
+    /// the file adds the setting later, a manual change in between is then detected.
     fn note(self, cluster: &Cluster, notes: &mut Notes) {
         let is_first = !cluster.was_applied(&self.note);
         if self.matches_file() && (self.wanted.is_some() || is_first) {
@@ -397,8 +398,9 @@ impl Plan {
         self.problems.iter().any(|it| it.what == what)
     }
 
-    /// Returns the file's buckets that have a state in `states`, each with that state. A bucket with
-    /// a problem is skipped, because it may belong to another account.
+    /// Returns the file's buckets that have an entry in `states`, each with that entry. A bucket
+    /// for which the plan already has a problem is skipped, because it may belong to another
+    /// account.
     fn existing<'a, T>(
         &self,
         file: &'a ClusterFile,

@@ -38,7 +38,7 @@ struct View {
     left: Vec<Remark>,
     /// Differences from the file that only an operator can resolve.
     problems: Vec<Remark>,
-    /// With `--check`: the principals and rights beyond the file.
+    /// With `--check`: the principals and rights that the file does not declare.
     #[serde(skip_serializing_if = "Option::is_none")]
     undeclared: Option<Vec<Remark>>,
 }
@@ -129,7 +129,7 @@ impl Report {
         Ok(())
     }
 
-    /// Prints the result of `--check`, and exits with [`EXIT_DRIFT`] unless it is empty.
+    /// Prints the result of `--check`, and exits with [`EXIT_DRIFT`] if it found any difference.
     pub(super) fn finish_check(self, plan: Plan, undeclared: Vec<Remark>) -> anyhow::Result<()> {
         self.print_plan(&plan)?;
         for Remark { what, reason } in &undeclared {

@@ -1,5 +1,5 @@
-//! Describes a bucket's settings in the words of the console (`console/web/settings`), for
-//! `bucket show` and for the plans of `apply`.
+//! Describes a bucket's settings for `bucket show` and for the plans of `apply`, with the same
+//! wording as the web console (`console/web/settings`).
 //!
 //! Each function returns one line for each rule. Prefixes and keys are quoted and escaped, so that
 //! they can't pose as other lines.

@@ -4,9 +4,9 @@
 //! A key is created only after all policies and groups of its user. So if the import is refused or
 //! interrupted, no key exists without the Deny statements that should restrict it.
 //!
-//! Nothing is replaced or deleted. An entry that already exists here is completed only if it has
-//! nothing that the export lacks. Otherwise it may belong to another person, and the two would get
-//! each other's rights.
+//! Nothing is replaced or deleted. If an entry already exists here, the import adds its missing
+//! parts only if the entry has nothing that the export lacks. Otherwise the entry may belong to
+//! another person, and the two people would get each other's rights.
 //!
 //! The rights of a user with keys or of a group with members are never changed, because the change
 //! would not be atomic. Revocations are the exception: the first step disables each imported key

@@ -1,10 +1,10 @@
 //! `holdfast admin import`: imports the buckets of another store, and the users, groups, policies
 //! and keys of a MinIO server.
 //!
-//! An import goes through the phases copied, verified and finished, and `sync`, `verify` and
-//! `finish` each order the server to advance it. A *mirror* is the route that sends an imported
-//! bucket's changes back to its source. A *late write* is one that a client made directly to the
-//! source after the clients were switched to this store.
+//! An import goes through the phases copied, verified and finished. The commands `sync`, `verify`
+//! and `finish` each tell the server to advance it to one of them. A *mirror* is the replication
+//! that sends an imported bucket's changes back to its source. A *late write* is one that a client
+//! made directly to the source after the import finished.
 
 mod iam;
 mod minio_export;

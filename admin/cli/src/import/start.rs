@@ -2,7 +2,7 @@
 //!
 //! The command registers the source as a *link* (its address and key), and starts one import for
 //! each bucket. The source is an S3 service, or a *volume*: the data folders of a stopped MinIO. A
-//! *mirror* is the route that sends an imported bucket's changes back to its source.
+//! *mirror* is the replication that sends an imported bucket's changes back to its source.
 
 use std::collections::BTreeMap;
 

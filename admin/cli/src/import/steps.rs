@@ -2,9 +2,10 @@
 //! `revert` and `stop`. The server does the work. Each command sends it an [`ImportOrder`], and
 //! waits until the import's phase stops running.
 //!
-//! A *mirror* is the route that sends an imported bucket's changes back to its source. A *late
-//! write* is one that a client made directly to the source after the import finished. A *volume* is
-//! the data folders of a stopped MinIO, which an import reads directly.
+//! A *mirror* is the route (the replication of one bucket to one destination) that sends an
+//! imported bucket's changes back to its source. A *late write* is one that a client made directly
+//! to the source after the import finished. A *volume* is the data folders of a stopped MinIO,
+//! which an import reads directly.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The bucket policies of `mc anonymous set`. Bitnami's `MINIO_DEFAULT_BUCKETS` uses the same
-//! names.
+//! The bucket policies that `mc anonymous set` writes for `none`, `download`, `upload` and
+//! `public`. Bitnami's `MINIO_DEFAULT_BUCKETS` uses the same names.
 
 use anyhow::bail;
 use holdfast_identity::arn;

@@ -59,8 +59,8 @@ struct RestoreReport {
     points: Vec<PointReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     of_earlier_losses: Vec<LossPointView>,
-    /// The buckets and keys that a dry run has counted. Unlike a real run, a dry run finds them
-    /// again in later passes.
+    /// The buckets and keys that a dry run has counted. A dry run restores nothing, so later passes
+    /// find these keys again and must skip them.
     #[serde(skip)]
     counted: BTreeSet<(String, String)>,
 }
@@ -153,8 +153,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Previews the restore of the other lost objects. The list of lost objects names the surviving
-    /// fallback of each.
+    /// Previews the restore of the lost objects that no loss point covers. The server's list of
+    /// lost objects names the surviving fallback of each.
     async fn preview_others(
         &self,
         args: &RestoreArgs,

@@ -1,5 +1,5 @@
-//! `holdfast history`: who changed or deleted a file, and its restore. The command is an S3 client,
-//! so it works for a member of any account.
+//! `holdfast history`: shows who changed or deleted a file, and restores files. The command is an
+//! S3 client, so it works for a member of any account.
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
@@ -287,8 +287,8 @@ fn window_text(bucket: &str, seconds: Option<u64>) -> String {
     }
 }
 
-/// Formats one entry. It ends with the key in a folder's list, and with the way to reach the object
-/// in a file's history.
+/// Formats one entry. In a folder's list, the line ends with the key. In a file's history, it ends
+/// with the `--to` point or the version id that selects that state.
 fn entry_line(entry: &HistoryEntry, is_in_folder: bool) -> String {
     let event = &entry.event;
     let action = match event.action {

@@ -113,7 +113,7 @@ pub(super) struct SigningRegion {
     _region: Option<String>,
 }
 
-/// A setting that can be switched off.
+/// The value of a numeric setting, or `None` for `off`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct OrOff(pub(super) Option<u64>);
 

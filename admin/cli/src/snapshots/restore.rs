@@ -150,8 +150,8 @@ impl Admin {
     }
 }
 
-/// Prints a restore, and fails if it skipped keys. With `newest`, which fetches the bucket's newest
-/// restore, it first waits for the end.
+/// Prints a restore, and fails if it skipped keys. If `newest` is given, this first waits until the
+/// restore has ended. `newest` fetches the bucket's newest restore.
 pub(super) async fn report_restore(
     mut restore: RestoreView,
     newest: Option<impl AsyncFn() -> anyhow::Result<RestoreView>>,

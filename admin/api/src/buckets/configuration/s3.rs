@@ -33,7 +33,8 @@ impl BucketConfiguration {
     /// Validates and converts the settings.
     ///
     /// # Errors
-    /// The setting's name, and those errors of its S3 operation that don't depend on the store.
+    /// A message with the name of the invalid setting and the error that its S3 operation would
+    /// return. Checks that depend on the store's state are not made.
     pub fn to_s3(&self) -> Result<S3Configuration, String> {
         fn named<T>(name: &str, result: Option<Result<T, S3Error>>) -> Result<Option<T>, String> {
             let result = result.transpose();

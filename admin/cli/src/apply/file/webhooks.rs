@@ -10,7 +10,7 @@ use toml::Spanned;
 use super::ClusterFile;
 use super::links::read;
 
-/// `[[webhook]]`. The entry replaces the address and all allowances.
+/// `[[webhook]]`. The entry replaces the URL and all `allow_*` flags.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::apply) struct WebhookEntry {

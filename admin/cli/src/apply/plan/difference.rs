@@ -1,4 +1,4 @@
-//! A setting before and after a change, in the words that a reviewer reads.
+//! The old and new value of a setting, in readable form for the output of `apply`.
 
 use serde::Serialize;
 
@@ -25,7 +25,7 @@ impl Difference {
         }
     }
 
-    /// Creates the difference of two single values. Their sizes get units.
+    /// Creates the difference of two single values. Sizes in them are rewritten with units.
     pub(super) fn of_values(setting: &str, before: &str, after: &str) -> Self {
         Self::new(setting, vec![with_units(before)], vec![with_units(after)])
     }

@@ -31,11 +31,13 @@ pub(in crate::apply) enum Effect {
     Account(String),
     /// The bucket with this name exists, with default settings.
     Bucket(String),
-    /// The user with this note name gains the key, or loses it if it has it.
+    /// The user with this note name (see the parent module) gains the access key, or loses the key
+    /// if the user already has it.
     Key { user: String, access_key: String },
 }
 
-/// Returns all changes that a run would make if none fails, in their order, and what it would leave.
+/// Returns, in order, all changes that a run would make if none fails, and the differences that
+/// would remain.
 pub(in crate::apply) fn preview(
     file: &ClusterFile,
     mut cluster: Cluster,
@@ -92,7 +94,8 @@ fn assume(effect: &Effect, file: &ClusterFile, cluster: &mut Cluster) {
     }
 }
 
-/// Only a node knows its zone and its folders, so the model trusts the file.
+/// Adds or updates the node in the model. Only the node itself knows its zone and folders, so the
+/// model takes them from the file.
 fn register_node(entry: &NodeEntry, cluster: &mut Cluster) {
     let known = cluster.nodes.iter().position(|it| it.name == entry.name());
     let old = known.map_or_else(

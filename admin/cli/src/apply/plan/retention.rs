@@ -95,7 +95,8 @@ fn settings(entry: &BucketEntry, now: &RetentionView) -> Vec<Setting> {
 
 /// Describes the data that `rule` deletes and that no `old` rule deletes as early.
 fn losses(rule: &LifecycleRuleView, old: &[LifecycleRuleView]) -> Vec<String> {
-    /// Returns the age at which a rule deletes one kind of data, and the number of versions that it spares.
+    /// Returns the age in days at which a rule deletes one kind of data, and the number of versions
+    /// that the rule keeps.
     type Deletion = fn(&LifecycleRuleView) -> Option<(u32, Option<u32>)>;
     let kinds: [(&str, Deletion); 3] = [
         ("deletes", |it| Some((it.expire_days?, None))),

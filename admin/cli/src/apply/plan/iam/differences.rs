@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::apply::plan::Difference;
 use crate::buckets::words;
 
-/// `entity` is the current state, or `None` if the entity does not exist yet.
+/// Returns the differences that `request` makes. `entity` is the current state, or `None` if the
+/// entity does not exist yet.
 pub(super) fn of(request: &IamRequest, entity: Option<&EntityView>) -> Vec<Difference> {
     let new_document = request.policy().map(|it| it.0);
     let document = |old: Option<&String>| {
@@ -32,7 +33,7 @@ pub(super) fn of(request: &IamRequest, entity: Option<&EntityView>) -> Vec<Diffe
         }
         IamRequest::CreateRole { settings, .. } | IamRequest::UpdateRole { settings, .. } => {
             let (old, new) = (json!(entity.map(|it| &it.role)), json!(settings));
-            // An omitted setting of a role stays.
+            // A role setting that the request omits keeps its value.
             let mut found = fields(&old, &new);
             found.retain(|it| !new[&it.setting].is_null());
             found
