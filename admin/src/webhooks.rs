@@ -199,7 +199,7 @@ fn check(request: &CreateWebhook) -> Result<(), AdminError> {
 
 /// Maximum number of webhooks. Each has its own reader of the change log.
 const MAX_WEBHOOKS: usize = 100;
-/// Maximum number of dead letters in a webhook's status.
+/// Maximum number of dead letters (events that the webhook refused) in a webhook's status.
 const SHOWN_LETTERS: usize = 100;
 
 #[cfg(test)]

@@ -136,8 +136,7 @@ impl Console {
         identity: &Identity,
         wanted: &str,
     ) -> Reply<BTreeSet<(String, String)>> {
-        /// Maximum matches per pattern. The user can find further buckets with a longer `wanted`
-        /// prefix.
+        /// Maximum matches per pattern. The user can find further buckets with a longer `wanted`.
         const MAX_MATCHES: usize = 1000;
         let mut candidates = BTreeSet::new();
         for named in resource_prefixes(identity) {

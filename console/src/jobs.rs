@@ -276,7 +276,8 @@ impl Console {
         }
     }
 
-    /// Records the position and works on the next page. Breaks if the job has ended or was taken over.
+    /// Saves the position and processes the next page. Returns `Break` if the job has ended or was
+    /// taken over.
     async fn step(
         &self,
         user: &User,

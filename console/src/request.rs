@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{ConsoleError, Reply};
 
-/// Another origin can't send this header without a preflight, and no preflight is ever allowed. `SameSite` is not
-/// enough: a page on the S3 port of the same host is the same site.
+/// Another origin can't send this header without a CORS preflight, and no preflight is ever
+/// allowed. `SameSite` is not enough: a page on the S3 port of the same host is the same site.
 const CSRF_HEADER: &str = "x-holdfast-console";
 
 const MAX_JSON_LEN: usize = 64 << 10;

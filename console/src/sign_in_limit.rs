@@ -1,8 +1,8 @@
 //! Limits failed sign-ins. Each process counts separately.
 //!
-//! An attempt counts as a failure from its start and is subtracted if it succeeds, so parallel
-//! attempts can't evade the limit. The stricter limit applies per key and address, because all
-//! users behind an untrusted proxy share one address.
+//! An attempt counts as a failure from its start, so parallel attempts can't evade the limit. It is
+//! refunded if it succeeds. The stricter limit applies per key and address, because all users
+//! behind an untrusted proxy share one address.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -2,8 +2,8 @@
 //! rebuilds of a process.
 //!
 //! A *blob* is the stored body of one PUT or part. The methods that write and read blobs are in
-//! `put.rs`, `get.rs` and `rebuild.rs`. This file creates the handle, and clones of it that behave
-//! differently.
+//! `put.rs`, `get.rs` and `rebuild.rs`. This file has the constructors, and methods such as
+//! `for_download` that return a clone of the handle with one option changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ use crate::put::slow_drives::SlowDrives;
 pub struct Config {
     /// Bytes of blocks that all requests together may hold. Half is for writes and half for reads,
     /// so that slow readers can't block writers, and a copy, which needs both, can't deadlock.
-    /// Request and response documents have a separate budget of another half of this size: see
+    ///
+    /// Request and response documents have an additional budget of half this size: see
     /// [`Blobs::documents`].
     pub memory_budget_bytes: u64,
 }
@@ -69,18 +70,20 @@ pub struct MemoryUse {
 #[derive(Clone)]
 pub struct Blobs {
     pub(crate) shared: Arc<Shared>,
-    /// The client to which this clone's memory is charged.
+    /// The account in the memory budgets to which this clone is charged: one S3 client, or the
+    /// store's background work.
     pub(crate) sharer: Sharer,
     /// The generation of the lease under which fragments are moved and deleted. Drives refuse the
     /// deletes of an earlier lease holder.
     pub(crate) generation: Option<u64>,
     /// See [`Blobs::for_region_copies`].
     pub(crate) is_for_region_copies: bool,
-    /// See [`Blobs::with_rest_factor`].
+    /// The ratio of sleep to work in throttled rebuilds. See [`Blobs::with_rest_factor`].
     pub(crate) rest_factor: u32,
-    /// See [`Blobs::for_download`].
+    /// The read-ahead state and measured speed of one download. See [`Blobs::for_download`].
     pub(crate) client: Option<Arc<Client>>,
-    /// See [`Blobs::through_spool`].
+    /// Set if reads from other regions use the spool (this region's block cache). See
+    /// [`Blobs::through_spool`].
     pub(crate) spool_reader: Option<Arc<SpoolReader>>,
 }
 
@@ -106,7 +109,8 @@ pub(crate) struct Shared {
 }
 
 impl Blobs {
-    /// Creates the data path over the fragments in `store`.
+    /// Creates the data path over the fragments in `store`. `observer` is notified of damaged
+    /// fragments, so that they can be repaired.
     pub fn new(
         store: Arc<dyn FragmentStore>,
         codec: Arc<dyn Codec>,
@@ -166,7 +170,8 @@ impl Blobs {
         }
     }
 
-    /// Returns a clone that charges its memory to `sharer`.
+    /// Returns a clone that charges its memory to `sharer`, an account in the fairly shared memory
+    /// budgets.
     #[must_use]
     pub fn on_behalf_of(&self, sharer: Sharer) -> Self {
         Self {
@@ -186,8 +191,8 @@ impl Blobs {
         }
     }
 
-    /// Returns a clone that moves and deletes fragments under a lease of this generation. See
-    /// [`FragmentStore::under`].
+    /// Returns a clone for a worker that moves and deletes fragments while it holds a lease.
+    /// `generation` is the lease's fencing token. See [`FragmentStore::under`].
     #[must_use]
     pub fn under(&self, generation: Option<u64>) -> Self {
         Self {
@@ -196,9 +201,10 @@ impl Blobs {
         }
     }
 
-    /// Returns a clone for background copies between regions. Its puts may pause for many minutes.
-    /// Its reads wait several seconds for a late block before they fetch parity to rebuild it. On a
-    /// saturated link, such extra requests would only delay all reads.
+    /// Returns a clone for background copies between regions. Its puts are allowed to pause for
+    /// many minutes between two blocks. Its reads wait several seconds for a late block before they
+    /// fetch parity to rebuild it, because on a saturated link such extra requests would only delay
+    /// all reads.
     #[must_use]
     pub fn for_region_copies(&self) -> Self {
         Self {
@@ -219,7 +225,8 @@ impl Blobs {
     }
 
     /// Returns the store for a put. Uploads and region copies use the variant that tolerates long
-    /// pauses, because at 1 KiB/s a stripe takes eight minutes.
+    /// pauses, because at 1 KiB/s a stripe takes eight minutes. A put that may switch to spare
+    /// (unplanned) drives is treated as an upload.
     pub(crate) fn store_for_puts(&self, spares: SpareDrives) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
         let is_upload = spares == SpareDrives::Allowed;
@@ -271,7 +278,7 @@ impl Blobs {
         self.shared.writes.is_exhausted()
     }
 
-    /// Returns the memory budget for request and response documents. One caller may use at most
+    /// Returns the memory budget for request and response documents. One sharer may use at most
     /// half of it.
     pub fn documents(&self) -> &Budget {
         &self.shared.documents

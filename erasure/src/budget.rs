@@ -7,11 +7,13 @@
 //! waits for a share while it holds another share of the same budget.
 //!
 //! Memory is divided fairly between *sharers*, which are clients or the store's background work.
-//! Free memory goes to the waiting sharer that holds least, and ties go to the earlier request. It
-//! accumulates for that request until there is enough, so large requests don't starve. A client
-//! with hundreds of requests therefore delays only itself, and a client with few is served first. A
-//! request fails with `Busy` if it waits too long or the queue is full. In a full queue, the sharer
-//! with the most waiting requests loses one to make space.
+//! Free memory goes to the waiting sharer that holds least, and ties go to the earlier request.
+//! Free memory accumulates for that request until there is enough, so large requests don't starve.
+//! A client with hundreds of requests therefore delays only itself, and a client with few is served
+//! first.
+//!
+//! A request fails with `Busy` if it waits too long or the queue is full. A full queue makes space
+//! by evicting a request of the sharer with the most waiting requests.
 //!
 //! **The bound.** The blocks that requests hold never exceed the budget, unless a single request
 //! needs more. Such a request runs alone. Not counted are the buffers of a body's stream, blocks

@@ -143,13 +143,13 @@ impl Health {
         (median.unwrap_or_default() * LATE_FACTOR).clamp(HEDGE_INITIAL, PREFETCH_LATE_MAX)
     }
 
-    /// [`Health::read_took`] for a far region.
+    /// Like [`Health::read_took`], for a far region.
     pub(crate) fn far_read_took(&self, region: &Region, elapsed: Duration) {
         let mut reads = self.far_reads.lock().expect(NO_PANIC);
         reads.entry(region.clone()).or_default().push(elapsed);
     }
 
-    /// [`Health::hedge_after`] for a far region. The result is at least several round trips,
+    /// Like [`Health::hedge_after`], for a far region. The result is at least several round trips,
     /// because a new connection needs that long for its first read.
     pub(crate) fn hedge_far_after(&self, region: &Region, round_trip: Duration) -> Duration {
         let reads = self.far_reads.lock().expect(NO_PANIC);

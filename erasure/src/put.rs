@@ -427,7 +427,7 @@ impl Blobs {
 
 /// Returns the bytes that a put waits for and holds until it ends. That is one stripe, or all of a
 /// short blob, because drives keep small fragments in memory until the commit packs them into a
-/// segment.
+/// segment (a file shared by many fragments).
 pub(crate) fn memory_reserved(layout: Layout, len: u64) -> u64 {
     match layout.stripes(len) <= STRIPES_IN_MEMORY {
         true => memory_needed(layout, len),

@@ -1,7 +1,7 @@
 //! Caches the last result of a possibly slow query, for callers that must not wait long.
 //!
-//! A result is reused for at most [`MAX_PAUSE`]. It gets older than that only while its query fails
-//! or hangs, so callers show its age.
+//! A result is reused for at most [`MAX_PAUSE`]. It can get older while the query fails or hangs,
+//! so callers show its age.
 
 use std::fmt::Display;
 use std::sync::Arc;

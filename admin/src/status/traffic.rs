@@ -1,7 +1,8 @@
 //! Recent S3 traffic, for charts that need no Prometheus.
 //!
-//! Each gateway reads its counters every ten seconds and keeps six hours of differences in memory. Periods begin at
-//! multiples of their length, so those of several gateways can be added up.
+//! Each gateway reads its counters every ten seconds and keeps six hours of differences in memory.
+//! Periods begin at multiples of their length, so the periods of several gateways line up and can
+//! be added.
 
 pub(crate) mod routes;
 

@@ -100,7 +100,7 @@ impl Availability {
         Ok((result, walks))
     }
 
-    /// Counts the unreadable object versions. `searched` is the result of the background search so
+    /// Counts the unreadable object versions. `searched` is what the background search has found so
     /// far.
     async fn count(
         metadata: &Metadata,

@@ -32,9 +32,9 @@ pub struct PolicyCache {
 #[derive(Debug, Default)]
 struct KnownPolicies {
     all: Vec<Policy>,
-    /// How buckets use the policies. Finding that out reads all buckets, so it is done only when it
-    /// matters: while a policy other than the default can't be written, or a policy waits for a
-    /// region that can't accept writes.
+    /// How buckets use the policies. Computing this reads all buckets, so it is done only while a
+    /// policy other than the default can't be written, or a policy waits for a region that can't
+    /// accept writes.
     uses: BTreeSet<PolicyUse>,
 }
 
@@ -58,8 +58,8 @@ pub(crate) struct Writability {
     /// read.
     pub(crate) read_layout: Layout,
     /// Whether writes work here. The default policy and every policy that a bucket uses must fit on
-    /// this region's drives. In addition, not all buckets may be waiting for a region that can't
-    /// accept writes.
+    /// this region's drives. It is also false if every bucket waits for a region that can't accept
+    /// writes.
     pub(crate) is_writable: bool,
     /// One reason for each policy that can't be written here, used or not, and for each policy that
     /// waits for a region that can't accept writes.
@@ -96,8 +96,8 @@ impl PolicyCache {
         }
     }
 
-    /// Checks whether the policies can be written. `layout` stands for the default policy until
-    /// that has been read. `drives` are the drives of all regions.
+    /// Checks whether the policies can be written. `layout` is used as the default policy's layout
+    /// until the policies have been read. `drives` are the drives of all regions.
     pub(crate) async fn writability(
         &self,
         metadata: &Metadata,

@@ -1,10 +1,10 @@
 //! Chooses how many drives hold SQLite's journal, the copy of the metadata on the drives. It must
 //! survive as many drive losses as any storage policy or stored object does.
 //!
-//! A command that changes the drives or the policies calls [`resize_after_change`], which never reduces the number
-//! of copies. After a policy is weakened, stored objects may still have the stronger layout. So
-//! only [`follow`] reduces the number, once the *census*, the background count of all blobs, shows
-//! that none is left.
+//! A command that changes the drives or the policies calls [`resize_after_change`], which never
+//! reduces the number of copies. After a policy is weakened, stored objects may still have the
+//! stronger layout. So only [`follow`] reduces the number, once the census (the background count of
+//! all blobs) finds no blob with the stronger layout.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,7 +20,7 @@ use holdfast_types::{Drive, FailureDomain, Layout, Pool, Region};
 pub(crate) struct Shortfall {
     pub(crate) layout: Layout,
     pub(crate) pool: Pool,
-    /// See [`of_class`].
+    /// The suffix that names the drive class in messages. See [`of_class`].
     pub(crate) of_class: String,
     protect: FailureDomain,
     needed: usize,

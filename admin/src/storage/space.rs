@@ -3,10 +3,11 @@
 //! The sizes come from the counters and queries behind the status and each topic's own commands. Kinds without a counter
 //! are read up to [`MAX_COUNTED_ROWS`] rows, unless the caller lifts that limit.
 //!
-//! The constants at the end list the kinds. A *safe point* is the newest automatic snapshot of a
-//! bucket of which a region has every object. A *fallback* is an overwritten version that is kept
-//! for a region that lacks the new one. The *spool* is a node's cache of blocks that were just read
-//! from another region.
+//! The constants at the end list the kinds. A *safe point* is a bucket's newest automatic snapshot
+//! whose objects have all reached a region. A *loss point* is a snapshot that is kept for recovery
+//! after the loss of a region. A *fallback* is an overwritten version that is kept for a region
+//! that lacks the new one. The *spool* is a node's cache of blocks that were just read from another
+//! region.
 
 use std::collections::BTreeMap;
 

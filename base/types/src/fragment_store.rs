@@ -237,8 +237,9 @@ pub trait FragmentStore: Send + Sync + 'static {
         Ok(bad.map(|at| first + at as u64))
     }
 
-    /// Reads and verifies the first block of each of several small fragments, in one request where the drive is
-    /// remote. `None` for a block that could not be read: [`FragmentStore::read`] says why.
+    /// Reads and verifies the first block of each of several small fragments, in one request if the
+    /// drive is remote. An entry is `None` if its block could not be read. [`FragmentStore::read`]
+    /// returns the cause.
     ///
     /// # Errors
     /// `Unavailable` or `Io` if the drive could not be reached.
@@ -316,7 +317,7 @@ pub trait FragmentStore: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether a drive that this process can't read may be treated as lost. That is not so
+    /// Returns whether a drive that this process can't read may be treated as lost. Returns `false`
     /// while another process can still reach the drive.
     fn may_be_lost(&self, _drive: DriveId) -> bool {
         true
@@ -338,7 +339,8 @@ pub trait FragmentStore: Send + Sync + 'static {
         1
     }
 
-    /// The measured round trip to the nodes of a region. `None` if none answers, or there is one region only.
+    /// Returns the measured round trip to the nodes of a region. Returns `None` if no node
+    /// responds, or the store has only one region.
     fn round_trip(&self, _region: &Region) -> Option<Duration> {
         None
     }

@@ -1,4 +1,4 @@
-//! How a blob is kept, and the arithmetic of its stripes and blocks.
+//! A blob's layout (erasure coding or full copies), and the arithmetic of its stripes and blocks.
 //!
 //! A *stripe* is `k` data blocks and `m` parity blocks. All stripes but the last are full
 //! (`k * block_len` bytes of data); the last one has shorter blocks, all of one length, the last

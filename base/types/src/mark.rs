@@ -72,7 +72,7 @@ pub trait MarkStore: Send + Sync + 'static {
     /// Advances the marks of several drives at once. Returns the drives whose new marks are known to be durable.
     async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId>;
 
-    /// Names this epoch in all later requests to storage nodes.
+    /// Includes this epoch in all later requests to storage nodes.
     fn use_epoch(&self, _epoch: Epoch) {}
 
     /// Returns a number that changes whenever the drive's storage node restarts. `None` for a drive

@@ -1,4 +1,4 @@
-//! The memory of the process, which sizes its pools and caches.
+//! Scales pools and caches to the memory that is available to the process.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

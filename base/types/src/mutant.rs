@@ -24,7 +24,7 @@ pub enum Mutant {
     AckBeforeFsync,
     /// A request is answered before its metadata commit.
     AckBeforeCommit,
-    /// A group is committed and answered before the drives have it in their journal.
+    /// A group commit is acknowledged before the drives have it in their journal.
     AckBeforeJournal,
     /// A block is returned without comparing its checksum.
     SkipChecksum,

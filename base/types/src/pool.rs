@@ -37,8 +37,9 @@ impl DriveClass {
 
     /// The class of a blob whose drives have these classes.
     ///
-    /// They differ only if a write raced a change of a drive's class. Then the most common one counts, and in a tie
-    /// `default` or else the first by name, so the order of the fragments does not matter.
+    /// The classes differ only if a write raced with a change of a drive's class. The most common
+    /// class is then returned. A tie goes to `default`, or else to the first class by name, so the
+    /// order of the fragments does not matter.
     pub fn of_blob<'a>(drives: impl Iterator<Item = &'a Self>) -> Self {
         let mut classes: Vec<&Self> = drives.collect();
         classes.sort_unstable();
@@ -131,7 +132,7 @@ pub struct Scheme {
     pub layout: Layout,
     /// The failure domain whose loss must leave it readable.
     pub protect: FailureDomain,
-    /// The write quorum, if it is not the layout's own.
+    /// The write quorum, if the policy overrides the layout's default.
     pub quorum: Option<u8>,
 }
 

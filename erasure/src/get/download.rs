@@ -103,7 +103,8 @@ pub(super) struct Download {
     parked: Arc<ParkedRuns>,
 }
 
-/// The memory of one run that is read ahead.
+/// The spare memory of one run that is read ahead. Spare memory is taken without waiting, and only
+/// while half of the budget stays free.
 pub(super) struct Spare {
     _share: Share,
     /// A share of the trial budget ([`TRIAL_BYTES`]), held while the client's speed is unknown.
@@ -146,8 +147,9 @@ impl Download {
         }
     }
 
-    /// Returns how far to read ahead now. Returns `None` for a slow client, and for a client that
-    /// did not prove fast during its trial period.
+    /// Returns how far to read ahead now. `far_blocks` is the number of blocks per stripe that come
+    /// from far drives. Without such blocks, returns `None` for a slow client, and for a client
+    /// that did not prove fast during its trial period.
     pub(super) fn read_ahead(&self, reading: &ReadState, far_blocks: u64) -> Option<ReadAhead> {
         if far_blocks > 0 {
             let min_bytes = match self.speed.class() {
@@ -244,7 +246,7 @@ impl Download {
         *self.parked.lock() = runs;
     }
 
-    /// Takes back the parked runs. Returns none if they were dropped meanwhile.
+    /// Takes back the parked runs. The queue is empty if they were dropped meanwhile.
     pub(super) fn unpark(&self) -> VecDeque<RunTask> {
         take(&self.parked)
     }

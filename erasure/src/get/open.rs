@@ -157,7 +157,8 @@ impl OpenGet {
         Ok(block)
     }
 
-    /// [`OpenGet::start_runs`] for a get that is only announced.
+    /// Like [`OpenGet::start_runs`], for a get that the download has announced but not begun to
+    /// consume.
     pub(super) fn prefetch(&mut self, before: PendingRuns) -> Option<PendingRuns> {
         self.unpark();
         let ahead = self.start_runs(before);
@@ -177,7 +178,7 @@ impl OpenGet {
         }
     }
 
-    /// Starts as many runs as the read-ahead allows, counting those of earlier gets (`before`). If
+    /// Starts as many runs as the read-ahead allows, counting the pending runs of earlier gets. If
     /// the runs reach the end of this get, returns the total read-ahead.
     fn start_runs(&mut self, before: PendingRuns) -> Option<PendingRuns> {
         loop {

@@ -26,7 +26,7 @@ const LONG_RUNS_AHEAD: usize = 2;
 /// Maximum stripes per run, which matters only for the smallest blocks.
 const RUN_STRIPES_MAX: u64 = 128;
 
-/// Initial read-ahead from far drives, until the reader proves to need more.
+/// Initial read-ahead from far drives, until the reader's measured speed requires more.
 pub(super) const INITIAL_FAR_BYTES: u64 = 4 << 20;
 /// Initial read-ahead from far drives on a fast link, while few downloads are starting. A large
 /// read-ahead opens its connections early, which matters because a new connection takes six round

@@ -26,9 +26,10 @@ pub(crate) struct ReadState {
     /// The fragments in the zone of this process.
     pub(crate) near: FragmentSet,
     pub(crate) far: Option<FarFragments>,
-    /// See [`crate::Blobs::for_region_copies`].
+    /// Whether the read is part of a copy between regions. See [`crate::Blobs::for_region_copies`].
     pub(crate) is_region_copy: bool,
-    /// See [`crate::Blobs::through_spool`].
+    /// Set if the read uses the spool (this region's block cache). See
+    /// [`crate::Blobs::through_spool`].
     pub(crate) spooling: Option<SpoolAccess>,
     /// Whether the same blocks are unlikely to be read again soon.
     pub(crate) is_read_once: bool,

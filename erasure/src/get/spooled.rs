@@ -39,8 +39,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The state that the gets of one reader share.
 #[derive(Default)]
 pub(crate) struct SpoolReader {
-    /// The state of the reader's newest run: `true` once it has queued its calls, and closed once
-    /// it has ended.
+    /// The state of the reader's newest run: `true` once it has queued its read requests, and
+    /// closed once it has ended.
     last_run: Mutex<Option<watch::Receiver<bool>>>,
     hit_bytes: AtomicU64,
 }

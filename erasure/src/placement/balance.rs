@@ -52,7 +52,8 @@ impl DriveUsage {
         }
     }
 
-    /// Creates the plan. A drive within `least_bytes` of its share is not corrected.
+    /// Creates the plan. A drive that deviates from its share by less than `least_bytes` is not
+    /// corrected.
     pub fn plan(self, least_bytes: u64) -> BalancePlan {
         BalancePlan(self.0.map(|pool| pool.plan(least_bytes)))
     }
@@ -62,8 +63,8 @@ impl DriveUsage {
         self.0.all().map(PoolUsage::waiting_bytes).sum()
     }
 
-    /// Returns whether `spread` has so much to move that the shares mean little until it finishes,
-    /// such as after a zone was added.
+    /// Returns whether the `spread` task has more than a tenth of a pool's bytes to move, such as
+    /// after a zone was added. The shares are then unreliable until that task finishes.
     pub fn waits_for_spread(&self) -> bool {
         self.0.all().any(PoolUsage::waits_for_spread)
     }

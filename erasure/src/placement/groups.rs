@@ -67,9 +67,9 @@ impl Group {
         self.first(rank_inputs).map_or(among[0], |(at, _)| at)
     }
 
-    /// Returns the best ranked entrant and its score. Scores are exponentially distributed with the
-    /// weight as their rate, so the probability of having the lowest score is proportional to the
-    /// weight.
+    /// Returns the position of the best ranked drive, and its score. Scores are exponentially
+    /// distributed with the weight as their rate, so the probability of having the lowest score is
+    /// proportional to the weight.
     pub(super) fn first(
         self,
         rank_inputs: impl Iterator<Item = (usize, RankInput)>,
@@ -77,7 +77,7 @@ impl Group {
         let mut best: Option<(usize, f64)> = None;
         for (at, rank_input) in rank_inputs {
             let uniform = (mix(self.0 ^ rank_input.hash) >> 11) as f64 / (1_u64 << 53) as f64;
-            // -ln(1 - x) is at least x, so most entrants are ruled out without a logarithm.
+            // -ln(1 - x) is at least x, so most drives are ruled out without a logarithm.
             if best.is_some_and(|(_, least)| uniform * rank_input.inverse_weight >= least) {
                 continue;
             }

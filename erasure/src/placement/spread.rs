@@ -148,9 +148,9 @@ impl Sites {
             moves.push(next_move);
         }
         // Evening out the zones further may need a move into a zone with few nodes, so that one
-        // node there gets more fragments than any node has now. Allow up to `m` (`spares`) on a
-        // node, which still survives that node's loss. Keep these moves only if the blob then
-        // survives the loss of any zone.
+        // node there gets more fragments than any node has now. Allow up to `m` fragments on a
+        // node, because the blob then still survives that node's loss. Keep these moves only if the
+        // blob then survives the loss of any zone.
         let spares = usize::from(layout.width() - layout.k());
         let safe_moves = moves.len();
         while let Some(next_move) = distribution.next_move(spares, &mut rng) {
@@ -296,7 +296,7 @@ impl<'a> BlobDistribution<'a> {
         Some(FragmentMove { index, from, to })
     }
 
-    /// Assigns a fragment to one of the drives at the positions `among` in `free`.
+    /// Assigns a fragment to one drive of `free`, chosen from the positions in `among`.
     fn take(&mut self, among: &[usize], rng: &mut StdRng) -> DriveId {
         let sites = &self.sites_of_class.sites;
         let drives: Vec<&Drive> = self.free.iter().map(|&at| &sites[at].drive).collect();

@@ -87,8 +87,9 @@ pub(crate) struct WriteRule {
     domains: Vec<Option<Domain>>,
 }
 
-/// Returns the number of fragments that must be durable: the policy's value `wanted`, or else the
-/// layout's. It is at least `k + 1` if there is parity, and at most the number of fragments.
+/// Returns the number of fragments that must be durable: `wanted` if it is set, or else the
+/// layout's default. It is at least `k + 1` if there is parity, and at most the number of
+/// fragments.
 pub(crate) fn write_quorum(layout: Layout, wanted: Option<u8>) -> u8 {
     if mutant::active(Mutant::AckAtK) {
         return layout.k();

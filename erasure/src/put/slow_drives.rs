@@ -87,7 +87,8 @@ impl SlowDrives {
         slow.map(|(drive, _)| *drive).collect()
     }
 
-    /// See [`Blobs::slow_drives`](crate::Blobs::slow_drives).
+    /// Returns the delay of each drive that is reported as slow. See
+    /// [`Blobs::slow_drives`](crate::Blobs::slow_drives).
     pub(crate) fn delays_ms(&self) -> BTreeMap<DriveId, u64> {
         let mut state = self.0.lock();
         state.drives.retain(|_, record| !record.is_expired());

@@ -53,7 +53,7 @@ impl Departure {
         })
     }
 
-    /// Adds a drive that is about to join to the drives that stay.
+    /// Counts the drive `new`, which is about to join, among the remaining drives.
     pub(super) fn with(mut self, new: Drive) -> Self {
         self.remaining.push(new);
         self

@@ -179,7 +179,8 @@ impl DriveHost for LocalDrives {
 
 /// Timeout for formatting a folder as a drive.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for creating that link, so that a hanging disk does not block the command.
+/// Timeout for creating the data folder's link to a drive, so that a hanging disk does not block
+/// the command.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 
 fn command_error(error: NewDriveError) -> CommandError {

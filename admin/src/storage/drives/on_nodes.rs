@@ -183,8 +183,8 @@ impl DriveHost for NodeDrives {
         self.reload().await;
     }
 
-    /// Returns the nodes' stores for backup manifests (*slips*). Nodes store no other small files
-    /// for other processes.
+    /// Returns the nodes' stores for backup manifests (small files that locate a metadata backup).
+    /// Nodes store no other small files for other processes.
     fn file_stores(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         match folder {
             FileStoreFolder::Backups => self.store.manifest_stores(),

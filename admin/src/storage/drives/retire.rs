@@ -67,8 +67,8 @@ impl Worker for RetireDrives {
         "retire-drives"
     }
 
-    /// Returns true, because each region has its own drives. This has no effect at present, because
-    /// the worker takes no lease.
+    /// Returns true, because each region has its own drives. The value has no effect, because the
+    /// worker takes no lease.
     fn is_regional(&self) -> bool {
         true
     }

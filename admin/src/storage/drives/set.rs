@@ -210,9 +210,8 @@ impl DriveSet {
         })
     }
 
-    /// Returns the new drive if an earlier run of the same command recorded it and then crashed. A
-    /// drive counts as such if it matches the request, and is either in the dead drive's folder or
-    /// still empty.
+    /// Returns the new drive if an earlier run of the same command recorded it and then crashed.
+    /// That drive matches the request, and is either in the dead drive's folder or still empty.
     async fn interrupted_replacement(
         &self,
         old: &DriveRecord,
@@ -339,7 +338,8 @@ impl DriveSet {
         Ok(view(mode == RemovalMode::Lost, Some(impact)))
     }
 
-    /// Computes the effect of losing a drive.
+    /// Computes the effect of losing a drive on the blobs with fragments on it. The API calls the
+    /// result the drive's `stake`.
     async fn loss_impact(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
         let drives = self.host.drives();
         let impact = stake(&self.metadata, &drives, drive).await;
@@ -412,7 +412,8 @@ impl DriveSet {
         }
         tracing::info!(drive = %drive.id, node = drive.node, path = drive.path, "a drive was added");
         if is_incomplete {
-            // The drive may hold fragments that the placements lack.
+            // The drive may hold fragments that the restored metadata does not know. The inventory
+            // compares the two.
             let _is_local = self.workers.table().wake("inventory");
         }
         Ok(drive)

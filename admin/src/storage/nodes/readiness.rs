@@ -1,7 +1,8 @@
-//! The worker that supports storage nodes under Kubernetes. It notifies each node whether it is
-//! *intact*: it has all its drives and fragments, and all gateways reach it (see
-//! [`super::safety`]). The node's readiness probe returns that, so a rolling restart waits for
-//! repair. The worker also lets a new volume replace the drive that was at its mount point.
+//! The worker that supports storage nodes under Kubernetes. It notifies each node whether the node
+//! is *intact*: it has all its drives and fragments, and all gateways reach it (see
+//! [`super::safety`]). The node's readiness probe returns this assessment, so a rolling restart
+//! waits for repair. The worker also lets a new volume replace the drive that was at its mount
+//! point.
 //!
 //! Both services run only for nodes that ask for them in their status, so clusters outside
 //! Kubernetes incur no cost. In any cluster, after a restore, the worker also adopts the drives
@@ -40,7 +41,8 @@ pub struct NodeReadiness {
 }
 
 impl NodeReadiness {
-    /// Creates the worker for the nodes of this process's region.
+    /// Creates the worker for the nodes of this process's region. `marks` detects drives that were
+    /// rolled back to an earlier state.
     pub fn new(nodes: Arc<NodeSet>, marks: Option<Marks>) -> Self {
         Self {
             metadata: nodes.metadata.clone(),

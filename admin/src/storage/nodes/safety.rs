@@ -55,7 +55,8 @@ pub(super) struct DriveSurvey {
 }
 
 impl NodeSet {
-    /// Polls the nodes, and returns the survey and the views of the nodes that responded.
+    /// Polls the nodes, and returns the survey and the views of the nodes that responded. `marks`
+    /// detects drives that were rolled back to an earlier state.
     pub(super) async fn survey(
         &self,
         marks: Option<&Marks>,

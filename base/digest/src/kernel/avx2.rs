@@ -152,7 +152,7 @@ kernel!(
     rotate_and_add
 );
 
-/// See [`super::ordered`].
+/// An optimization barrier that fixes the order of additions. See [`super::ordered`].
 #[inline]
 #[target_feature(enable = "avx2")]
 fn ordered(mut value: __m256i) -> __m256i {

@@ -1,6 +1,6 @@
 //! Rebalancing within one *pool*, the drives of one class in a region. A drive's *share* is the
-//! number of bytes that it should hold, and the drive is *far* if it deviates from that by 10 % or
-//! more. The methods are documented on [`DriveUsage`](super::DriveUsage) and
+//! number of bytes that it should hold. The drive is imbalanced if it deviates from its share by 10
+//! % or more. The methods are documented on [`DriveUsage`](super::DriveUsage) and
 //! [`BalancePlan`](super::BalancePlan).
 
 use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
@@ -102,8 +102,8 @@ pub(super) struct PoolPlan {
     /// Bytes of all placements, and of those that the second pass has visited so far.
     total_bytes: u64,
     seen_bytes: u64,
-    /// Whether any drive was far from its share. If not, the pool is left alone while other pools
-    /// are rebalanced.
+    /// Whether any drive was imbalanced. If not, the pool is left alone while other pools are
+    /// rebalanced.
     needs_rebalancing: bool,
 }
 
@@ -253,17 +253,17 @@ impl Load {
         self.now >= bytes.saturating_add(self.share - self.share / UNDERSHOOT_DIVISOR)
     }
 
-    /// Returns whether the drive is far above its share and has shed less than `progress` of its
-    /// surplus.
+    /// Returns whether the drive is imbalanced, is above its share, and has shed a smaller fraction
+    /// of its surplus than `progress`, the completed fraction of the pass.
     fn is_behind(&self, progress: u64) -> bool {
         let given = self.first.saturating_sub(self.now);
         let due = self.first.saturating_sub(self.share);
         self.is_imbalanced && self.now > self.share && rank(given, due) < progress
     }
 
-    /// Returns the drive's rank as a target, lowest first. Drives far below their share come first,
-    /// ordered by the fraction of their deficit that was filled. The other drives follow, emptiest
-    /// first.
+    /// Returns the drive's rank as a target, lowest first. Imbalanced drives below their share come
+    /// first, ordered by the fraction of their deficit that was filled. The other drives follow,
+    /// emptiest first.
     fn rank_as_target(&self) -> Option<u64> {
         if self.deficit() == 0 {
             None

@@ -70,7 +70,8 @@ impl DriveSet {
         read_members(metadata, store).await
     }
 
-    /// Returns whether the metadata was ever restored or moved, or has just been rolled back.
+    /// Returns whether the metadata was ever restored or moved, which raises its epoch above 1, or
+    /// has just been rolled back.
     pub(super) async fn was_restored(&self) -> Result<bool, CommandError> {
         let is_pending = self.metadata.reconcile_pending().await.map_err(failed)?;
         Ok(is_pending.is_some() || self.metadata.epoch().await.map_err(failed)? > 1)
