@@ -230,7 +230,7 @@ pub enum ExpectedObject {
     Version(Uuid),
 }
 
-/// A client's idempotency token, as two digests that are recorded like outcomes, for
+/// A client's idempotency token, as two digests. They are stored like operation ids, for
 /// [`OUTCOME_RETENTION`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientToken {
@@ -250,8 +250,8 @@ pub struct Published {
     pub last_modified_ms: u64,
     /// The version's ETag.
     pub etag: String,
-    /// The sequence number among the key's changes, or 0 for a write that is only staged in a
-    /// group.
+    /// The sequence number among the key's changes. It is 0 for a write that is only staged in a
+    /// group of writes that commit together.
     pub sequence: u64,
 }
 

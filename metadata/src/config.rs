@@ -17,7 +17,7 @@ pub enum Failover {
     Standbys,
     /// Another server starts on the same storage, which has every commit.
     SharedStorage,
-    /// It is not replaced, so requests do not wait for a new leader.
+    /// The leader is not replaced, so requests do not wait for a new one.
     None,
 }
 

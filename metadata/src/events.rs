@@ -175,7 +175,7 @@ pub enum RetryOutcome {
 pub struct LetterCount {
     /// The total number.
     pub all: u64,
-    /// Number of those for which an operator has requested a retry.
+    /// Number of dead letters for which an operator has requested a retry.
     pub asked: u64,
 }
 
@@ -199,7 +199,7 @@ pub struct Backlog {
     pub changes: u64,
     /// Whether there are more than were counted.
     pub more: bool,
-    /// When the oldest of them happened.
+    /// When the oldest counted change happened.
     pub oldest_ms: Option<u64>,
 }
 

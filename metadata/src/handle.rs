@@ -116,8 +116,8 @@ pub(crate) struct Inner {
     pub(crate) replication_hint: ReplicationHint,
     pub(crate) hold: parking_lot::RwLock<Option<Hold>>,
     pub(crate) floors: parking_lot::Mutex<FloorTracker>,
-    /// Held while the background task runs that reads the rest of a snapshot listing's page, so
-    /// that only one runs at a time.
+    /// Held by the background task that reads the rest of a snapshot listing's page, so that only
+    /// one such task runs at a time.
     pub(crate) range_store_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -264,7 +264,8 @@ impl Metadata {
         }
     }
 
-    /// PostgreSQL's leader, if most recent commits of this process were slow.
+    /// Returns PostgreSQL's leader and its median commit time, if most recent commits of this
+    /// process were slow.
     pub fn slow_database(&self) -> Option<SlowDatabase> {
         match &self.inner.engine {
             Engine::Sqlite(_) => None,

@@ -28,8 +28,8 @@ pub(crate) const NOTHING: u64 = 0;
 /// may be stuck because the drives are full, and only deletion would free space.
 const JOURNAL_HOLD_MS: u64 = 24 * 3_600_000;
 
-/// The start of a statement that selects whether reconciliation is pending, and the time of the
-/// oldest unexpired backup.
+/// The start of a statement that selects what holds deletion back: whether reconciliation is
+/// pending, and the start time of the oldest unexpired backup.
 macro_rules! holds {
     () => {
         "SELECT (SELECT COUNT(*) FROM meta WHERE name = 'reconcile_pending'), \

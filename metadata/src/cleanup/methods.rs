@@ -157,7 +157,8 @@ impl Metadata {
         run_query!(self.reader, queries::changes(after, limit.min(MAX_ROWS)))
     }
 
-    /// Determines the outcome of an attempt and makes that outcome final.
+    /// Determines whether the write `op` committed, after its reply was lost, and makes that
+    /// outcome final.
     ///
     /// # Errors
     /// `Unavailable`, `Database`. The outcome is then still unknown, and the call is safe to

@@ -24,7 +24,8 @@ use crate::repair::StrayPage;
 use crate::sql::{Row, Tx, oldest_running, values};
 
 /// Returns the garbage that is due, oldest first, and whether each blob concerns this region. A
-/// blob stored only in other regions is swept by those regions.
+/// blob stored only in other regions is swept by those regions. Without `after`, the scan starts at
+/// the due time `floor`. `sooner_ms` shortens the grace period.
 pub(crate) async fn due_garbage(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -63,7 +64,8 @@ pub(crate) async fn due_garbage(
         .collect()
 }
 
-/// The blobs of the garbage from `first` to `last` that belonged to one of `versions`.
+/// Returns the blobs that belonged to one of `versions`, among the garbage rows from `first` to
+/// `last`.
 #[query]
 pub async fn garbage_of_versions(
     tx: &mut Tx<'_>,

@@ -141,8 +141,8 @@ impl BeginSweeps {
         })
     }
 
-    /// Returns the blobs that no read can need any more, and the blobs whose copy to a region is
-    /// overdue.
+    /// Returns two subsets of `blobs`: those whose garbage is all due, so that no read can need
+    /// them, and those whose copy to another region is overdue.
     async fn due_and_overdue(
         &self,
         tx: &mut Tx<'_>,

@@ -51,8 +51,8 @@ pub struct DriveRecord {
 
 /// The range of transaction ids that were running at one moment.
 ///
-/// Every later transaction sees all commits from before that moment. Once the transactions of that
-/// moment have ended, no transaction acts on older data.
+/// A transaction that begins later sees all commits from before that moment. So once the
+/// transactions in this range have ended, no transaction acts on data from before that moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Running {
     /// All transactions below this one had ended.

@@ -2,9 +2,9 @@
 //! time.
 //!
 //! Each acquisition gives the lease a new *generation*. A worker makes all its changes through a
-//! handle that is under its [`Fence`](Metadata::under). Each command locks the lease and checks the
-//! generation in its own transaction, so a worker that was frozen and has been replaced can change
-//! nothing any more.
+//! handle that carries its [`Fence`](Metadata::under). Each command locks the lease and checks the
+//! generation in its own transaction, so a worker that was frozen and has been replaced can no
+//! longer change anything.
 //!
 //! A lease expires by the database's clock. If a process misjudges the expiry, it only wastes work.
 //! The idea comes from Lamport and from Chubby: a lock that can expire is safe only with a fencing

@@ -73,7 +73,8 @@ pub struct MarkRecord {
 pub struct MarkRequest {
     /// The drive.
     pub drive: DriveId,
-    /// Its record, read *before* its mark. The request is refused if the record has changed.
+    /// The database's record of the drive, read *before* the mark on the drive was read. The
+    /// request is refused if the record has changed since.
     pub record: MarkRecord,
     /// The counter on the drive; 0 if it has none.
     pub counter: u64,
@@ -104,7 +105,8 @@ impl MarkRequest {
     }
 }
 
-/// The row of `meta` with the epoch's id and the claim. The epoch's number is `cluster_epoch`.
+/// The name of the row in `meta` that stores the epoch's id and the claim. The epoch's number is in
+/// the row `cluster_epoch`.
 pub(crate) const EPOCH_ROW: &str = "drive_epoch";
 
 impl Claim {

@@ -24,9 +24,7 @@ pub async fn processes(tx: &mut Tx<'_>) -> Result<Vec<ProcessHeartbeat>> {
     read_processes(&fetched.take(rows), now_ms)
 }
 
-/// Checks that object versions can be read.
-///
-/// Probes the database by looking up a version that does not exist.
+/// Checks that object versions can be read, by looking up a version that does not exist.
 ///
 /// # Errors
 /// The error that a read would get.
@@ -52,7 +50,7 @@ pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<ProcessHea
         .collect()
 }
 
-/// The last report of each gateway that was seen within a day.
+/// Returns the last report of running reads from each gateway that was seen within a day.
 #[query]
 pub async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>> {
     let rows = tx

@@ -27,7 +27,7 @@ pub const REQUEST_TABLES: [&str; 11] = [
 pub struct Vitals {
     /// Whether Holdfast's role finds none of its tables.
     pub is_empty: bool,
-    /// Where the tables are in that case, if they still exist.
+    /// The location of the tables if `is_empty` is set although they still exist.
     pub hidden_tables: Option<HiddenTables>,
     /// `synchronous_standby_names`.
     pub standby_names: String,

@@ -114,8 +114,8 @@ fn parse_one(url: &str) -> Option<PgConnectOptions> {
     let url = url
         .replace("?hostaddr=", "?host=")
         .replace("&hostaddr=", "&host=");
-    // libpq accepts `USER@/DATABASE?host=SOCKET`, but a URL with a user needs a host. The parameter
-    // overrides this one.
+    // libpq accepts `USER@/DATABASE?host=SOCKET`, but a URL with a user needs a host. So insert
+    // `localhost`, which the `host` parameter overrides.
     let url = match url.split_once('?') {
         Some((address, query)) if query.split('&').any(|it| it.starts_with("host=")) => {
             format!("{}?{query}", address.replacen("@/", "@localhost/", 1))

@@ -28,16 +28,17 @@ pub(crate) trait Apply: Send + Sync + 'static {
     const MAY_CHANGE_SETTINGS: bool = true;
 
     /// Whether the command changes how or where a PUT writes its bytes. Gateways cache the bucket
-    /// settings that decide this. On PostgreSQL, such a command therefore returns only when no
-    /// gateway uses settings from before it any more.
+    /// settings that decide this. On PostgreSQL, such a command therefore returns only once no
+    /// gateway uses the old settings.
     const SHAPES_NEW_BYTES: bool = false;
 
     /// Whether a gateway far from the database may hold back the command's writes, and send them
     /// together with the COMMIT. See [`crate::sql::buffer`].
     ///
-    /// The check that the client is still connected then comes before the writes have taken their
-    /// locks, so a newer request may change the same row in between. A write that takes a lock must
-    /// detect that, by changing fewer rows than expected, which fails the transaction.
+    /// With buffering, the check that the client is still connected comes before the writes have
+    /// taken their locks. A newer request may then change the same row in between. A write that
+    /// takes a lock must detect this: it must change fewer rows than expected, which fails the
+    /// transaction.
     const BUFFERS_WRITES: bool = false;
 
     /// Returns the command's operation id. The command must insert a row with this id in every

@@ -60,7 +60,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(crate) struct EngineContext {
     pub(crate) clock: Arc<dyn Clock>,
-    /// The same clock, if it is the database's.
+    /// The same clock as `clock`, if the time comes from the database server.
     pub(crate) database_clock: Option<Arc<DatabaseClock>>,
     pub(crate) guard: Arc<ClockGuard>,
     pub(crate) drives: Arc<DriveNumbers>,
@@ -92,7 +92,7 @@ impl EngineContext {
     }
 }
 
-/// How much a query reads.
+/// How much data a query reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Extent {
     /// A `Lookup` whose statements each find a few rows by a key. On PostgreSQL, such statements of
@@ -100,15 +100,15 @@ pub(crate) enum Extent {
     Key,
     /// A few rows or one page, found by an index. SQLite runs it on the caller's thread.
     Lookup,
-    /// Perhaps whole tables.
+    /// Any amount, up to whole tables.
     Any,
 }
 
 /// The database engine in use.
 pub(crate) enum Engine {
-    /// Embedded.
+    /// The embedded database.
     Sqlite(SqliteEngine),
-    /// A server or a cluster.
+    /// A PostgreSQL server or cluster.
     Postgres(PostgresEngine),
 }
 
@@ -154,7 +154,7 @@ impl Engine {
         commits::outcome(receiver, op).await
     }
 
-    /// A reader for a single statement, which is a snapshot of its own.
+    /// Returns a reader for a single statement, which sees its own snapshot.
     pub(crate) async fn reader(&self, extent: Extent, requester: &Requester) -> Result<Reader> {
         match self {
             Self::Sqlite(engine) => engine.reader(extent).await,
@@ -162,7 +162,7 @@ impl Engine {
         }
     }
 
-    /// A reader whose statements all see one state.
+    /// Returns a reader whose statements all see the same snapshot.
     pub(crate) fn snapshot<'a>(
         &'a self,
         extent: Extent,
@@ -237,7 +237,8 @@ impl Engine {
         }
     }
 
-    /// Returns a snapshot of the whole database, from which an image can be written.
+    /// Returns a snapshot of the whole database, from which an image (a complete copy of the
+    /// metadata) can be written.
     pub(crate) async fn image_snapshot(&self) -> Result<Snapshot> {
         match self {
             Self::Sqlite(engine) => engine.image_snapshot().await,
@@ -245,7 +246,8 @@ impl Engine {
         }
     }
 
-    /// Starts the journal. This is supported only for the embedded database.
+    /// Starts the journal, the continuous backup of the metadata on the drives. This is supported
+    /// only for the embedded database.
     pub(crate) async fn start_journal(&self, config: JournalConfig) -> Result<(), String> {
         match self {
             Self::Sqlite(engine) => engine.start_journal(config).await,

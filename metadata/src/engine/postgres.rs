@@ -79,11 +79,12 @@ const MAX_ATTEMPTS: u32 = 10;
 /// How long to keep trying to resolve the outcome of a lost COMMIT.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Begins a query of several statements that see one state.
+/// Begins a query of several statements that see the same snapshot.
 const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
-/// After the condition of a write has failed, conditions are checked before the upload for this
-/// long. It exceeds the interval at which clients poll a lock file with conditional PUTs.
+/// After a conditional write has failed, the conditions of later writes are checked before their
+/// upload for this long. It exceeds the interval at which clients poll a lock file with conditional
+/// PUTs.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
 
 const VACUUM_THRESHOLDS_RETRY: Duration = Duration::from_secs(600);

@@ -230,7 +230,8 @@ pub(crate) async fn exclude_all(connection: &mut PgConnection) -> Result<(), Ope
     }
 }
 
-/// Like `exclude_all`, for a database that no process should be using at all.
+/// Like `exclude_all`, for a database that no process should be using at all. The error says that
+/// the database is in use.
 pub(crate) async fn refuse_users(connection: &mut PgConnection) -> Result<(), OpenError> {
     match lock_exclusively(connection).await? {
         None => Ok(()),

@@ -135,7 +135,8 @@ impl SqliteEngine {
         Ok(())
     }
 
-    /// Applies a change to the journal, and returns whether it is complete.
+    /// Applies a change to the size or the drives of the journal (the continuous backup of the
+    /// metadata on the drives). Returns whether the change is complete.
     pub(crate) async fn change_journal(&self, change: JournalChange) -> Result<bool, String> {
         self.request(|reply| JournalRequest::Change(change, reply))
             .await

@@ -102,6 +102,7 @@ impl TrimChanges {
     }
 
     /// Trims rows that exceed the log's size or age limit, even if consumers have not read them.
+    /// Returns the number of removed rows, and the webhook consumers that missed some.
     async fn trim_over_limit(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
         let newest = tx
             .fetch_one(

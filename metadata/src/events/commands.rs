@@ -238,7 +238,7 @@ pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<()> {
     Ok(())
 }
 
-/// Records that a message was delivered.
+/// Deletes a test message after it was delivered.
 #[command]
 pub async fn drop_webhook_message(tx: &mut Tx<'_>, webhook: &str, number: u64) -> Result<()> {
     tx.execute(

@@ -59,7 +59,7 @@ pub async fn all_notifications(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
 /// Returns the rules with the number that a row of the change log carries. Numbered rules never
 /// change.
 ///
-/// Replaced rules are kept until the last change that refers to it is trimmed from the log.
+/// Replaced rules are kept until the last change that refers to them is trimmed from the log.
 #[query]
 pub async fn numbered_notifications(tx: &mut Tx<'_>, number: u64) -> Result<Option<Notifications>> {
     let row = tx

@@ -1,4 +1,6 @@
-//! Handles that take a request's context from the cache, and check it with their first statement.
+//! Lets a metadata handle take a request's context from the cache. The handle's first statement
+//! then checks that the cached context is still current. Until then, the context is called an
+//! *assumption*.
 //!
 //! A request's *context* is everything needed to authorize it: the caller with its policies, and
 //! the bucket with its settings.
@@ -21,8 +23,9 @@ use crate::sql::Tx;
 const CLOCK_MARGIN: Duration = Duration::from_millis(10);
 
 impl Metadata {
-    /// The caller and the bucket of a request, from one state. It costs one statement on PostgreSQL
-    /// unless the handle is from [`Metadata::with_cached_contexts`], and usually none on SQLite.
+    /// Returns the caller and the bucket of a request, read from the same snapshot. On PostgreSQL
+    /// this costs one statement, unless the handle is from [`Metadata::with_cached_contexts`]. On
+    /// SQLite it usually costs none.
     ///
     /// # Errors
     /// `StaleContext`; `Secret` if the key's secret can't be decrypted.
@@ -58,12 +61,12 @@ impl Metadata {
         Ok(context)
     }
 
-    /// A handle for one request whose [`Metadata::request_context`] may come from the cache. `None`
-    /// where that saves no round trip to PostgreSQL's leader.
+    /// Returns a handle for one request whose [`Metadata::request_context`] may come from the
+    /// cache. Returns `None` with SQLite and for reads from a standby, where the cache is not used.
     ///
-    /// If the context is outdated, every query and command of the handle and its clones fails with
-    /// `StaleContext`: run the request again over `self`. Call [`Metadata::confirm_context`] before
-    /// you respond.
+    /// If the context is outdated, every query and command of the returned handle and its clones
+    /// fails with `StaleContext`. The caller must then run the request again with the original
+    /// handle. Call [`Metadata::confirm_context`] before you respond.
     pub fn with_cached_contexts(&self, usage: CacheUse) -> Option<Self> {
         self.caches_contexts().then(|| {
             let assumption = Assumption::new(Arc::clone(&self.inner.contexts), usage);
@@ -105,8 +108,8 @@ impl Metadata {
         }
     }
 
-    /// Waits until no gateway starts a write with a context from before the command that was just
-    /// committed.
+    /// Waits until no gateway can start a write with a context from before the command that was
+    /// just committed. `RECENT` is the maximum age of a cached context that such a write accepts.
     pub(crate) async fn wait_for_cached_contexts(&self) {
         if !self.inner.engine.is_embedded() {
             tokio::time::sleep(RECENT + CLOCK_MARGIN).await;

@@ -1,4 +1,5 @@
-//! Handles that work for clients, whose load must not hold up the process's own work.
+//! Creates the metadata handles for clients' requests, whose load must not delay the process's own
+//! work.
 
 use holdfast_types::caller::Caller;
 use tokio_util::sync::CancellationToken;

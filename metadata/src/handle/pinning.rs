@@ -1,4 +1,4 @@
-//! Handles whose commands change only the bucket or version that was authorized.
+//! Creates metadata handles whose commands change only the bucket or version that was authorized.
 
 use uuid::Uuid;
 

@@ -13,9 +13,9 @@ use crate::error::Result;
 /// What the statements of a query see.
 #[derive(Clone, Copy)]
 pub(crate) enum Isolation {
-    /// Each statement sees its own state.
+    /// Each statement sees its own snapshot.
     Statement,
-    /// All statements see one state.
+    /// All statements see the same snapshot.
     Snapshot,
 }
 
@@ -23,7 +23,8 @@ pub(crate) enum Isolation {
 type Attempt<'a> = dyn Fn(Reader) -> BoxFuture<'a, Result<()>> + Sync + 'a;
 
 impl Metadata {
-    /// Calls `attempt` until it succeeds, or until no other server could have become the leader.
+    /// Calls `attempt` until it succeeds. A failure is retried only while another PostgreSQL server
+    /// may have become the leader.
     #[boxed]
     pub(crate) async fn retry_query(
         &self,
@@ -46,7 +47,7 @@ impl Metadata {
 }
 
 /// Runs an `async fn(&mut Tx, ..)` as a query of one statement (`reader`), or of several that see
-/// one state (`snapshot`). The argument in `reader(Lookup)` is the [`Extent`].
+/// the same snapshot (`snapshot`). The argument in `reader(Lookup)` is the [`Extent`].
 macro_rules! run_query {
     ($self:ident . reader $(($extent:ident))?, $($query:tt)+) => {
         crate::handle::run_query!(@ $self, Statement, ($($extent)?), $($query)+)

@@ -71,8 +71,8 @@ pub struct SetObjectAcl {
     pub key: Vec<u8>,
     /// Which version.
     pub version: VersionSelector,
-    /// The `uid` of the version that was authorized. If another is selected by now, the result is
-    /// `SourceChanged`.
+    /// The `uid` of the version that was authorized. If `version` now selects another one, the
+    /// command fails with `SourceChanged`.
     pub expected: Option<Uuid>,
     /// The version's owner and its new ACL.
     pub access: ObjectAccess,

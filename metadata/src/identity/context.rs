@@ -1,5 +1,5 @@
-//! Everything that is needed to authenticate and authorize one request, from one state of the
-//! metadata.
+//! Everything that is needed to authenticate and authorize one request, read from one snapshot of
+//! the metadata.
 //!
 //! This *context* is the caller with its policies, and the bucket with its settings. Gateways cache
 //! it under a [`Generation`].
@@ -50,7 +50,7 @@ impl Generation {
 /// The result of [`crate::Metadata::request_context`].
 #[derive(Debug, Clone)]
 pub struct Context {
-    /// The state that the other fields were read from.
+    /// Identifies the state of the metadata that the other fields were read from.
     pub generation: Generation,
     /// `None` if no key was given, or if it is unknown, disabled or expired.
     pub caller: Option<Arc<Caller>>,

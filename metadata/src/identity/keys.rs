@@ -24,8 +24,8 @@ use crate::model::{AccessKey, RateLimited};
 use crate::sql::{Row, Tx, values};
 
 /// An SQL condition: the row of `access_keys` is enabled. Without a `status`, a row with a `policy`
-/// counts as enabled although `disabled` is 1. That value only made releases that don't know
-/// policies refuse the key: see schema 2.
+/// counts as enabled although `disabled` is 1. Such a row has `disabled = 1` only so that releases
+/// without key policies refuse the key: see schema 2.
 macro_rules! key_is_enabled {
     () => {
         "COALESCE(status = 'active', disabled = 0 OR policy IS NOT NULL)"
@@ -56,7 +56,7 @@ pub(super) fn split_limit(stored: &str) -> (&str, bool) {
     (document.unwrap_or(stored), document.is_some())
 }
 
-/// A key with its secret as it is stored. `key.secret_key` is empty if that is encrypted.
+/// A key with its secret as it is stored. `key.secret_key` is empty if the secret is encrypted.
 pub(crate) struct KeyRow {
     pub(crate) key: AccessKey,
     pub(crate) secret: StoredSecret,

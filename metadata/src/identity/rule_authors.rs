@@ -49,8 +49,8 @@ pub struct AuthoredKey<'a> {
 }
 
 impl AuthoredKey<'_> {
-    /// The reason to hold the key back, if the author is denied the action from every address and
-    /// at every time.
+    /// Returns the reason not to copy or announce the key, if the author is denied the action from
+    /// every address and at every time.
     pub fn denial(
         &self,
         action: &str,
@@ -141,8 +141,8 @@ pub(super) enum Removal {
     Principal,
 }
 
-/// Keeps the Denies of the user or role with this id, or of the members of that group, if they have
-/// saved a rule.
+/// Saves the Deny policies of the user or role with the id `holder`, or of the members of that
+/// group, if they are the author of a rule.
 pub(super) async fn save_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal) -> Result<()> {
     let sql = "WITH authors AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
                UNION ALL SELECT user_id FROM iam_members WHERE group_id = $1), \

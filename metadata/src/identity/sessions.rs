@@ -124,7 +124,7 @@ pub enum SessionRights {
     },
 }
 
-/// What a session, or the first of a chain of sessions, was obtained with.
+/// The credential with which a session, or the first of a chain of sessions, was obtained.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionSource {
@@ -152,7 +152,8 @@ impl SessionSource {
         }
     }
 
-    /// The value of the column `source`. No access key has a space.
+    /// Returns the value of the column `source`. The two forms can't collide, because no access key
+    /// contains a space.
     fn text(&self) -> String {
         match self {
             Self::Key(key) => key.clone(),

@@ -23,7 +23,7 @@ pub enum PolicyLocation {
     Key,
 }
 
-/// A policy document and its place.
+/// A policy document and its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredPolicy {
     /// The next page begins after this.

@@ -6,8 +6,8 @@
 //! that it compares.
 //!
 //! Nothing else could distinguish a later write from an object that was already imported. The local
-//! copy can't, because clients may replace or delete it. The date can't, because a source may give
-//! a new object an old date.
+//! copy can't, because clients may replace or delete it. The object's date can't, because a source
+//! may give a new object an old date.
 //!
 //! Each version is a row of `import_seen`, whose key is [`PREFIX`] followed by a digest. Such keys
 //! sort after all object keys, so queries for object keys never see these rows.
@@ -24,7 +24,7 @@ use crate::sql::{Column, ListSql, Tx, list, values};
 /// A hash that identifies one version at the source. The import worker computes it.
 pub type VersionDigest = [u8; 16];
 
-/// No UTF-8 text has this byte.
+/// The first byte of these rows' keys. No UTF-8 text has this byte.
 pub(super) const PREFIX: &[u8] = &[0xFF];
 const ROW_KEY: &[Column] = &[Column::Bytes("wanted")];
 

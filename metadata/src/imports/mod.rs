@@ -1,9 +1,9 @@
 //! Buckets that are being imported from another S3 service. See
 //! `docs/internals/adr/0026-imports-are-overlays.md`.
 //!
-//! The *switch* is the moment from which, according to the operator, no client writes to the source
-//! any more. A command fails with `SourceChanged` if the import is no longer in the state that the
-//! caller read.
+//! The other service's bucket is the *source*. The *switch* is the moment from which, according to
+//! the operator, no client writes to the source any more. A command fails with `SourceChanged` if
+//! the import is no longer in the state that the caller read.
 //!
 //! - **A key's versions arrive newest first,** at sequences below those of all local writes. So if
 //!   a key has any version here, its newest one is here, and ordinary commands find the true

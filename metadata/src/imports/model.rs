@@ -32,7 +32,7 @@ pub struct Import {
     pub job: ImportJob,
 }
 
-/// The column `job`.
+/// An import's settings and progress, stored as JSON in the column `job`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportJob {
     /// See [`ImportPhase`].
@@ -100,8 +100,8 @@ pub struct SourceInfo {
     /// The last pass was refused because the source looks emptied, so reads do not follow its
     /// deletes.
     pub may_be_emptied: bool,
-    /// The date up to which the source was last known to have all its versions. It is used to tell
-    /// a rollback of the source from ordinary deletes.
+    /// The date up to which the source was last known to have all its versions. It is used to
+    /// distinguish a rollback of the source from ordinary deletes.
     pub intact_until_ms: Option<u64>,
     /// Set if the source is the folders of a stopped MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -142,13 +142,14 @@ pub struct VolumeInfo {
     pub release_space: Option<ReleaseSpace>,
 }
 
-/// The effect of a release on the disks, in raw bytes.
+/// The effect on the disks, in raw bytes, of a release: a pass that deletes MinIO's files after
+/// copying them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseSpace {
     /// The size of the copies that are still to be made.
     pub copy_bytes: u64,
-    /// The total by which copies that are larger than MinIO's files exceed those files.
+    /// For the copies that are larger than MinIO's files, the sum of the differences.
     pub growth_bytes: u64,
     /// The most temporary space that one key needs beyond its growth, until its MinIO files are
     /// deleted.
@@ -210,13 +211,13 @@ pub struct Pass {
     #[serde(default)]
     pub releases: bool,
     /// Records each listed version, so that `import stop` recognises later ones. Releases up to
-    /// 0.22 don't, and drop this field.
+    /// 0.22 record none, and drop this field.
     #[serde(default)]
     pub is_recorded: bool,
     /// When the pass was requested. Releases up to 0.11.3 require this field.
     pub began_ms: u64,
-    /// Whether this is the second walk of a pass that `releases`. It is for the keys that did not
-    /// fit before the others had freed their space.
+    /// Whether this is the second walk of a pass with `releases`. The second walk copies the keys
+    /// that did not fit until the other keys had freed their space.
     #[serde(default)]
     pub is_second_round: bool,
     /// Where the pass resumes.
@@ -228,7 +229,7 @@ pub struct Pass {
     pub tally: Tally,
     /// The estimated remaining time, based on the recent speed.
     pub left_seconds: Option<u64>,
-    /// The error that the pass is waiting to clear.
+    /// The error that currently blocks the pass.
     pub error: Option<String>,
 }
 

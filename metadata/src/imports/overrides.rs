@@ -1,4 +1,4 @@
-//! Which keys and versions of an importing bucket no longer come from the source.
+//! Records which keys and versions of an importing bucket no longer come from the source.
 //!
 //! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
 //! local bucket. An *override* is a row that records a local change or delete, so that the source's

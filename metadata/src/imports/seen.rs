@@ -204,8 +204,7 @@ pub async fn record_import_seen(
 }
 
 /// Adds keys that an operator has named, because the source may serve them without listing them.
-///
-/// Makes every later pass look for these keys, whether the source lists them or not.
+/// Every later pass over the source then looks for these keys.
 #[command(keeps_settings)]
 pub async fn add_unlisted_import_keys(
     tx: &mut Tx<'_>,
@@ -229,7 +228,8 @@ pub async fn add_unlisted_import_keys(
     Ok(())
 }
 
-/// Replaces an imported version's tags and lock, unless they have changed since `own` was read.
+/// Replaces the tags and the lock of the imported version `own` with those of `wanted`, unless they
+/// have changed since `own` was read. `at_source` is recorded as the version's state at the source.
 /// This causes no event.
 pub(crate) struct Relabel {
     pub(crate) own: Version,

@@ -26,9 +26,9 @@ pub async fn destination_cursor(tx: &mut Tx<'_>, route: Uuid) -> Result<Option<V
 }
 
 /// Processes one page of the destination's listing, which began at `cursor`. Queues those of its
-/// `keys` that this bucket has not written or deleted since the route's rules began, and saves the
-/// cursor `next`. Without `next`, the comparison ends. Does nothing if the comparison has restarted
-/// meanwhile.
+/// `keys` that this bucket has not written or deleted since the route's rules took effect, and
+/// saves the cursor `next`. Without `next`, the comparison ends. Does nothing if the comparison has
+/// restarted meanwhile.
 #[command(keeps_settings)]
 pub async fn queue_extra_keys(
     tx: &mut Tx<'_>,

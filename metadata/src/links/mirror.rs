@@ -47,7 +47,8 @@ pub(crate) async fn note_restored(
     store(tx, bucket, key, uid, &Receipt::skipped()).await
 }
 
-/// Records that a version of the source, which has `lock` there, has become current here.
+/// Records that a version of the source has become current in this store. `lock` is the version's
+/// lock at the source.
 pub(crate) async fn note_imported(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

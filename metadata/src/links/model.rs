@@ -3,7 +3,8 @@
 //! A *route* replicates one bucket to one other bucket, and a *link* is a registered S3 service at
 //! which that bucket may be. A *receipt* records the state of a version that the destination has
 //! acknowledged. A *comparison* checks all keys of a route against the destination. A key that
-//! keeps failing is *set aside* and retried rarely.
+//! keeps failing, or that differs from the destination, is *set aside*: it is reported with its
+//! error and retried rarely.
 
 use std::collections::BTreeMap;
 
@@ -123,7 +124,7 @@ pub struct Route {
     pub compared_ms: u64,
     /// When the first comparison that records differences began.
     pub first_compared_ms: Option<u64>,
-    /// When its next key is due.
+    /// When the route's next queued key is due to be sent.
     pub due_ms: Option<u64>,
     /// The error with which the destination refuses all writes.
     pub error: Option<String>,
@@ -144,12 +145,12 @@ impl Route {
 pub struct RouteStatus {
     /// The route.
     pub route: Route,
-    /// Keys that wait, failed ones included.
+    /// Number of queued keys, including failed ones.
     pub pending: u64,
-    /// Keys that are set aside.
+    /// Number of keys that are set aside.
     pub failed: u64,
-    /// Keys that differ from the destination, where no operator has accepted the difference. They
-    /// are set aside, and checked again from time to time.
+    /// Number of keys that differ from the destination, where no operator has accepted the
+    /// difference. They are set aside, and checked again from time to time.
     pub differences: u64,
     /// The age of the oldest change that has not been sent.
     pub lag_ms: u64,
@@ -218,8 +219,8 @@ pub struct Receipt {
     /// The version was skipped because an operator chose the destination's object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_waived: bool,
-    /// Whether the destination may have other tags or another lock than `tags` and `lock`. It may
-    /// then have those of `attempted`. If that is `None`, it may have any.
+    /// Whether the destination may have other tags or another lock than `tags` and `lock`. The
+    /// destination may then have the values in `attempted`, or any values if `attempted` is `None`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_uncertain: bool,
     /// Tags and a lock that were sent without a response.
@@ -255,7 +256,8 @@ impl Receipt {
         }
     }
 
-    /// Makes the next update read the tags and the lock at the destination.
+    /// Marks the tags and the lock as uncertain, so that the next update reads them at the
+    /// destination.
     #[must_use]
     pub fn unconfirmed(mut self) -> Self {
         if !self.is_uncertain {
@@ -293,9 +295,9 @@ pub struct Conflict {
     pub id: Uuid,
     /// The key.
     pub key: Vec<u8>,
-    /// The replica that arrived as a noncurrent version.
+    /// The version id of the replica that arrived as a noncurrent version.
     pub loser: String,
-    /// The version above it.
+    /// The version id of the next newer version.
     pub winner: String,
     /// When the replica arrived.
     pub at_ms: u64,

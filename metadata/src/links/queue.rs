@@ -1,10 +1,13 @@
-//! The keys that routes have to visit, and the receipts for their versions.
+//! The queue of keys that await replication to another bucket, and the records of the versions that
+//! were sent.
 //!
-//! A *route* replicates one bucket to one destination. To *visit* a key is to send the versions
-//! that the destination lacks. A *receipt* records the state of a version that the destination has
-//! acknowledged. A *comparison* queues all keys of a route. A *mirror* is the route that sends an
-//! importing bucket's changes back to the import's source. A row's *stamp* rises each time its key
-//! is queued.
+//! - A *route* replicates one bucket to one destination. To *visit* a key is to send the versions
+//!   that the destination lacks.
+//! - A *receipt* records the state of a version that the destination has acknowledged.
+//! - A *comparison* queues all keys of a route, to check them against the destination.
+//! - A *mirror* is a route of a bucket that is being imported from another S3 service (the source).
+//!   It sends local changes back to that source.
+//! - A queue row's *stamp* is a counter that rises each time its key is queued.
 //!
 //! One transaction reads the change log, queues the changed keys, and advances the position in the
 //! log. A key has one row in the queue however often it changes. So a destination that is offline
@@ -34,8 +37,8 @@ use crate::sql::{Column, ListSql, Row, Tx, list, values};
 /// a webhook's consumer.
 pub(crate) const CONSUMER: &str = "links/";
 const BATCH_ROWS: usize = 500;
-/// Number of consecutive failures after which a key is *set aside*: it is reported as failed, and
-/// retried at growing intervals.
+/// Number of consecutive failures after which a key is reported as failed. It is still retried, at
+/// growing intervals.
 const MAX_ATTEMPTS: u32 = 3;
 const MAX_RETRY_PAUSE_MS: u64 = 3_600_000;
 const RETRY: Backoff = Backoff::from_millis(500, MAX_RETRY_PAUSE_MS);
@@ -46,7 +49,7 @@ const RECHECK_SPACING_MS: u64 = 1000;
 /// visit can thus tell which of the two happened meanwhile.
 const COMPARISON_STEP: u64 = 1 << 32;
 
-/// Returns the consumer, or `None` if changes may have been missed.
+/// Returns the routes' consumer of the change log, or `None` if changes may have been missed.
 async fn consumer_without_gap(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
     let consumer = change_consumer(tx, CONSUMER).await?;
     Ok(consumer.filter(|it| it.skipped_ms.is_none()))
@@ -254,8 +257,8 @@ pub async fn queued_key_state(
 ) -> Result<(Vec<Version>, HashMap<Uuid, Receipt>)> {
     // Read the versions first, because a version can be committed together with its receipt.
     let versions = versions::all_newer(tx, bucket, &queued.key, 0).await?;
-    // Check the route after reading the versions, so that they include no change from after the
-    // route's end.
+    // Check that the route still exists after reading the versions. No version that was written
+    // after the route's removal can then be among them.
     let sql = "SELECT 1 FROM link_routes WHERE route_id = $1 AND bucket_id IS NOT NULL";
     tx.fetch_one(sql, values![&queued.route])
         .await?
@@ -343,7 +346,8 @@ pub async fn finish_key(tx: &mut Tx<'_>, queued: &QueuedKey, as_of_ms: u64) -> R
     Ok(())
 }
 
-/// Postpones a key, and sets it aside if it keeps failing.
+/// Postpones a key after a failed attempt. After `MAX_ATTEMPTS` consecutive failures, also stores
+/// `error`, which reports the key as failed.
 #[command(keeps_settings)]
 pub async fn fail_key(tx: &mut Tx<'_>, queued: &QueuedKey, error: String) -> Result<()> {
     let (route, key, attempts) = (&queued.route, &queued.key, queued.attempts + 1);

@@ -19,7 +19,8 @@ use crate::error::{MetadataError, Result};
 use crate::placement::strays;
 use crate::sql::{Dialect, Tx, values};
 
-/// Sets a drive's duty to `to` if its current duty is in `from`. Returns whether it was.
+/// Sets a drive's duty to `to` if its current duty is in `from`. Returns whether the duty was in
+/// `from`.
 pub(crate) async fn set_duty(
     tx: &mut Tx<'_>,
     drive: DriveId,

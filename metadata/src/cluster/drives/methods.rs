@@ -10,9 +10,9 @@ use crate::handle::{Metadata, run_command};
 
 /// Operator settings for drives and workers.
 impl Metadata {
-    /// Changes a drive's duty to `to` if its current duty is in `from`, and returns whether it was.
-    /// `Removed` is permanent, and a running repair or move that chose a removed drive can no
-    /// longer commit.
+    /// Changes a drive's duty (in use, draining or removed) to `to` if its current duty is in
+    /// `from`. Returns whether the duty was in `from`. `Removed` is permanent, and a running repair
+    /// or move that chose a removed drive can no longer commit.
     ///
     /// # Errors
     /// `NotFound`.

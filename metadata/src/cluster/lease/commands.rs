@@ -192,7 +192,8 @@ pub async fn bump_lease_generation(tx: &mut Tx<'_>, name: &str, seen: u64) -> Re
 }
 
 /// The lease generation under which a command is sent. The command runs only while that generation
-/// is current.
+/// is current. `task` identifies a batch of work that the lease's holder has handed to this
+/// process.
 pub(crate) struct LeaseTerm {
     name: String,
     generation: u64,
@@ -200,7 +201,7 @@ pub(crate) struct LeaseTerm {
 }
 
 impl LeaseTerm {
-    /// Returns the term that `fence` currently holds.
+    /// Returns the lease generation that `fence` currently holds, or fails with `LeaseLost`.
     pub(crate) fn of(fence: &Fence) -> Result<Self> {
         let name = fence.name().to_owned();
         match fence.generation() {

@@ -170,9 +170,9 @@ pub(crate) async fn note_lost_commits(tx: &mut Tx<'_>) -> Result<()> {
     set_reconcile_pending(tx).await
 }
 
-/// Decides whether a restored database gets the drives. With `granted`, it does, and a new epoch
-/// with that number starts. With `None`, the claim is refused. Returns false, without a change, if
-/// the epoch or the claim has changed since the caller read them.
+/// Decides whether a restored database gets the drives. If `granted` is `Some`, the claim is
+/// granted and a new epoch with that number starts. If it is `None`, the claim is refused. Returns
+/// false, without a change, if the epoch or the claim has changed since the caller read them.
 pub(crate) async fn decide_claim(
     tx: &mut Tx<'_>,
     epoch: Epoch,
@@ -240,8 +240,8 @@ pub(crate) async fn set(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<()> 
     Ok(())
 }
 
-/// Locks the epoch's row and runs `change` on a list of drives, in one round trip. Returns the
-/// drives that `change` returned.
+/// Locks the epoch's row and runs `change` on a list of drives, in one round trip. Nothing changes
+/// unless the drives still belong to this database. Returns the drives that `change` returned.
 async fn change_if_held(
     tx: &mut Tx<'_>,
     epoch: Epoch,

@@ -19,8 +19,9 @@ impl Metadata {
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
         // The flag says that an asynchronous PostgreSQL standby was promoted, which may have lost
-        // commits. Read it before the query. It is cleared only if it was already set then, because
-        // only such a query is sure to see the hold that the promotion caused.
+        // commits. Such a promotion causes a hold, during which S3 requests are refused. The flag
+        // is cleared only if it was set before the query, because only then is the query sure to
+        // see the hold.
         let found = self.found_promoted().filter(|it| it.load(Ordering::SeqCst));
         let records = run_query!(self.reader, queries::records())?;
         *self.inner.hold.write() = records.as_ref().and_then(|it| it.hold);

@@ -120,8 +120,8 @@ pub(crate) async fn is_current(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> R
         && (own.epoch.id != mark.epoch.id || mark.counter <= issued(tx, drive).await?))
 }
 
-/// Returns the first of the `count` blobs in this region that precede `end`, or `None` if there
-/// are none. A walk from the newest blob to the oldest continues there.
+/// Returns the lowest id of the `count` blobs in this region that precede `end`, or `None` if there
+/// are none. A scan from the newest blob to the oldest continues at that id.
 #[query]
 pub async fn first_blob_before(
     tx: &mut Tx<'_>,

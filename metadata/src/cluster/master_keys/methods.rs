@@ -1,4 +1,5 @@
-//! Master keys, the data keys that they wrap, and a bucket's default encryption.
+//! The handle's methods that retire master keys. A master key wraps (encrypts) the data keys of
+//! blobs.
 
 use holdfast_macros::boxed;
 
@@ -6,7 +7,7 @@ use crate::cluster::master_keys::commands::RetireCondition;
 use crate::error::Result;
 use crate::handle::Metadata;
 
-/// Master keys and data keys.
+/// Retirement of master keys.
 impl Metadata {
     /// Retires a master key that wraps nothing, so that it can never wrap anything again. Returns
     /// false if the key is still in use.

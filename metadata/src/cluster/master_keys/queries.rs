@@ -6,7 +6,8 @@ use crate::error::Result;
 use crate::model::MasterKeyUse;
 use crate::sql::{Tx, values};
 
-/// Every master key that was ever admitted, and how much it wraps.
+/// Returns every master key that was ever registered, with the number of data keys and secrets that
+/// it wraps (encrypts).
 #[query]
 pub async fn master_keys(tx: &mut Tx<'_>) -> Result<Vec<MasterKeyUse>> {
     let rows = tx

@@ -58,10 +58,11 @@ pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The inputs of the choice. They are read under the lock, shared or exclusive.
+/// The inputs for choosing the wrapping key. They are read under the wrapping key's lock, shared or
+/// exclusive.
 pub(crate) struct KeyInventory {
     known: Vec<KnownKey>,
-    /// The key that wraps, unless it was retired.
+    /// The current wrapping key, unless it was retired.
     decided: Option<String>,
     /// The keys of each process that may serve, newest first, without retired ones.
     held: Vec<Vec<String>>,

@@ -31,13 +31,14 @@ pub(crate) struct TimeFloors {
     pub(crate) garbage: u64,
     pub(crate) samples: u64,
     pub(crate) fallbacks: u64,
-    /// Does not apply to copies that a request is waiting for.
+    /// The floor of the pending copies to other regions. It does not apply to copies that a request
+    /// is waiting for.
     pub(crate) owed_copies: u64,
 }
 
 /// The result of one poll.
 pub(super) struct TimeObservation {
-    /// The times of the first rows, or the present if that is earlier.
+    /// The due time of each queue's first row, or the current time if that is earlier.
     first: TimeFloors,
     /// Number of transactions that have begun after the oldest snapshot.
     snapshot_age: u64,
@@ -49,7 +50,7 @@ pub(super) struct TimeObservation {
 pub(crate) struct TimeFloorTracker {
     pub(crate) floors: TimeFloors,
     oldest_snapshot: u64,
-    /// `None` while no old snapshot is open.
+    /// When the floors began to rise. `None` while no old snapshot is open.
     since_ms: Option<u64>,
 }
 

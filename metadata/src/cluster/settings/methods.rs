@@ -93,7 +93,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Makes sure that the drives that a command names have numbers.
+    /// Assigns a number to each of `drives` that has none. Placements refer to drives by these
+    /// numbers.
     pub(crate) async fn number_drives(
         &self,
         drives: impl Iterator<Item = Option<DriveId>>,
@@ -109,7 +110,8 @@ impl Metadata {
         self.reload_drive_numbers().await
     }
 
-    /// Converts drive numbers to drive ids. Reloads the numbers if one is not cached yet.
+    /// Runs `unpack`, which converts drive numbers to drive ids. Reloads the numbers and tries
+    /// again if one is not cached yet.
     pub(crate) async fn named<T>(
         &self,
         unpack: impl Fn(&DriveNumbers) -> std::result::Result<T, UnknownNumber>,

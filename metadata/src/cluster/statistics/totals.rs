@@ -1,5 +1,5 @@
-//! The counts of `status`. Objects and bytes come from counters. Each queue is counted up to a
-//! limit.
+//! The totals that `admin status` shows. Objects and bytes come from counters. The queues (pending
+//! repairs, garbage and open uploads) are each counted up to a limit.
 
 use holdfast_metadata_macros::query;
 

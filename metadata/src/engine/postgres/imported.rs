@@ -19,7 +19,7 @@ const SET_CHECKED: &str = "INSERT INTO meta (name, value) VALUES ('change_log_ch
      CAST(CAST(pg_current_xact_id() AS TEXT) AS BIGINT) % 4294967296 || ' ' || \
      CAST(CAST('meta' AS regclass) AS oid)) ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
-/// Whether a row names a transaction that has not ended on this server. Reads all of `heads`.
+/// Whether a row names a transaction id that this server has not reached yet. Reads all of `heads`.
 const IS_AHEAD: &str = "SELECT EXISTS (SELECT 1 FROM change_consumers \
      WHERE (transaction_id, change_number) > (next, 0)) \
      OR EXISTS (SELECT 1 FROM notifications WHERE until_transaction > next) \

@@ -81,7 +81,7 @@ impl KeyQueues {
         Ok(turns)
     }
 
-    /// Returns the queue's lock and its finished turns.
+    /// Joins a key's queue. Returns the queue's lock and its number of finished turns.
     fn join(&self, hash: u64) -> Result<(Arc<tokio::sync::Mutex<()>>, usize)> {
         let mut queues = self.queues.lock();
         let queue = queues.entry(hash).or_default();
@@ -98,7 +98,7 @@ impl KeyQueues {
 }
 
 impl KeyQueue {
-    /// Returns [`KeyTurn::unstalled_wait`].
+    /// Records the start of a member's turn, and returns its [`KeyTurn::unstalled_wait`].
     fn begin_turn(&mut self, joined: Instant) -> Duration {
         let now = Instant::now();
         if (self.turn_began.replace(now)).is_some_and(|it| now - it > MAX_WAIT) {

@@ -8,7 +8,8 @@
 //!   new connection has reached the same server, and that the server has not restarted.
 //! - A *barrier* is an empty commit. Once a standby has confirmed it, the standby has all earlier
 //!   commits. A leader is *confirmed* after its first barrier.
-//! - A *doubtful* commit is one that may not have reached any standby. It calls for a new barrier.
+//! - A *doubtful* commit is one that may not have reached any standby. A new barrier must follow
+//!   it.
 
 pub(crate) mod acknowledged;
 pub(crate) mod asynchronous;
@@ -384,7 +385,7 @@ impl LeaderState {
         }
     }
 
-    /// Why a write would wait or be refused now.
+    /// Returns `Err` with the reason if a write would wait or be refused now.
     pub(super) fn can_commit(&self) -> Result<(), String> {
         match self.admission(Access::Writes) {
             Admission::Proceed(_) if self.view.borrow().lacks_standby => Err(STALLED.to_owned()),
@@ -413,7 +414,7 @@ impl LeaderState {
         })
     }
 
-    /// Fails if the watch reaches the leader and requests do not.
+    /// Fails if the watch reaches the leader, but the pool's connections do not respond.
     pub(super) fn pool_health(&self) -> Result<(), String> {
         match self.admission(Access::Reads) {
             Admission::Proceed(leader) if leader.pool.is_unresponsive() => {
@@ -744,7 +745,8 @@ impl LeaderState {
         self.view.send_modify(|view| view.absence = Some(absence));
     }
 
-    /// Replaces the warnings, logs those that are new, and sets the pool's share.
+    /// Replaces the warnings, logs those that are new, and sets the pool's share of the server's
+    /// connections.
     pub(super) fn warn(&self, checked: SettingsReport) {
         let warnings = checked.warnings;
         self.view.send_modify(|view| {

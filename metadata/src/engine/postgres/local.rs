@@ -85,7 +85,8 @@ impl LocalReads {
             .unwrap_or_default()
     }
 
-    /// Returns the local server if it is fresh enough, with an upper bound on its staleness.
+    /// Returns the local server if it is fresh enough for the read `mode` and the session `token`,
+    /// with an upper bound on its staleness.
     pub(crate) async fn choose(
         &self,
         mode: ReadMode,
@@ -290,7 +291,7 @@ const CATCH_UP_PAUSES_MS: [u64; 3] = [0, 2, 8];
 /// replication has broken would accept deleted access keys forever.
 const MAX_STALENESS_WITH_LEADER: Duration = Duration::from_secs(60);
 
-/// How old the leader position is that a process saves for its next run. The newest position would
-/// not do, because the standby may never receive it if the leader fails. Together with the time
+/// The age of the leader position that a process saves for its next run. The newest position is
+/// unsuitable, because the standby may never receive it if the leader fails. Together with the time
 /// between two saves, this stays below [`MAX_STALENESS_WITH_LEADER`].
 const SAVED_POSITION_AGE: Duration = Duration::from_secs(45);

@@ -155,8 +155,8 @@ impl Pool {
         opening.await.map_err(|_| sqlx::Error::PoolClosed)?
     }
 
-    /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to
-    /// each query's future.
+    /// Opens and prepares a connection. Returns `None` after a failure that may be temporary. The
+    /// future is boxed, because a TLS handshake would add 57 kB to each query's future.
     fn connect(&self) -> BoxFuture<'_, Result<Option<OpenConnection>, sqlx::Error>> {
         Box::pin(async move {
             let connecting = postgres_url::connect(&self.options);

@@ -110,7 +110,7 @@ impl Shared {
         })
     }
 
-    /// Adds the member to the open set of its text, or starts one.
+    /// Adds the member to the open set for its SQL text, or starts a new set.
     fn join_read_set(self: &Arc<Self>, member: Member) {
         let (sql, is_mergeable) = (member.read.sql, member.read.is_mergeable());
         let mut open = self.read_sets.open.lock();

@@ -36,7 +36,7 @@ pub(crate) struct Replica {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplicaState {
     pub(super) progress: Progress,
-    /// It has every write that was acknowledged before this moment.
+    /// The replica has every write that was acknowledged before this moment.
     pub(super) complete_until: Option<Instant>,
 }
 

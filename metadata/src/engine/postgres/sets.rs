@@ -44,7 +44,8 @@ const MAX_ROUNDS: usize = 3;
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 250; \
      SET LOCAL plan_cache_mode = force_generic_plan";
 
-/// The queues, by the kind of their commands and by whether those are the process's own.
+/// The queues, keyed by the kind of their commands and by whether the process itself (not a client)
+/// issued them.
 #[derive(Default)]
 pub(super) struct Sets(Mutex<HashMap<(SetKind, bool), Arc<SetQueue>>>);
 
@@ -240,7 +241,8 @@ fn outcome_for_each(attempt: Attempt, members: usize) -> Option<Attempt> {
     }
 }
 
-/// Applies all members. Fails if some drop out, and marks those.
+/// Applies all members. If some fail or can't be merged, marks them as dropouts and returns an
+/// error.
 pub(super) async fn apply(members: &mut [Entry], tx: &mut Tx<'_>) -> Result<()> {
     let mut result = Ok(());
     for (index, dropout) in set::run(tx, members, |it, tx| Box::pin(it.job.apply(tx))).await? {

@@ -225,7 +225,7 @@ impl Shared {
     }
 }
 
-/// How a transaction ended, and whether its connection is still good.
+/// How a transaction ended, and whether its connection can be reused.
 struct TransactionEnd {
     attempt: Attempt,
     reusable: bool,

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::engine::{DEADLINE, Extent};
 use crate::sql::embedded::{self, Embedded, RunOn, Stalls};
 
-/// Read connections, and the page cache of each.
+/// The number of read connections. `CACHE_KIB` is the size of each one's page cache.
 const READERS: u32 = 16;
 const CACHE_KIB: usize = 2000;
 

@@ -36,7 +36,8 @@ pub(crate) async fn release_if_full(database: &Path) {
 }
 
 impl Reserve {
-    /// The reserve of the database at `database`.
+    /// Returns the reserve of the database at `database`, whose file is in the same folder.
+    /// Allocates nothing.
     pub(crate) fn beside(database: &Path, bytes: u64) -> Self {
         let mut path = database.as_os_str().to_owned();
         path.push(".reserve");

@@ -333,7 +333,8 @@ impl Writer {
         error
     }
 
-    /// Determines whether the group with this mark committed, and notifies its callers.
+    /// Determines whether the group that ends at `group_position` committed, and notifies its
+    /// callers.
     async fn resolve_group(&mut self, group: &mut [Box<Job>], group_position: &Position) {
         self.stop(
             Stop::UnknownCommit,
@@ -388,7 +389,7 @@ enum JournalFailure {
     PartlyWritten(String),
 }
 
-/// The positions before and after a group.
+/// The database's positions (group number and mark) before and after a group.
 struct GroupPositions {
     before: Position,
     next: Position,

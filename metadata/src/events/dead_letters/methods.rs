@@ -9,12 +9,12 @@ use crate::handle::Metadata;
 
 /// Dead letters.
 impl Metadata {
-    /// Schedules letters to be posted again, and returns their number. `LetterSelection::These` is applied
-    /// in one transaction. `LetterSelection::After` is applied page by page, so a failure may leave only
-    /// some of them scheduled.
+    /// Schedules letters to be posted again, and returns their number.
+    /// `LetterSelection::AtPositions` is applied in one transaction. `LetterSelection::After` is
+    /// applied page by page, so a failure may leave only some of the letters scheduled.
     ///
     /// # Errors
-    /// `NotFound` if one of `These` does not exist.
+    /// `NotFound` if a letter of `AtPositions` does not exist.
     #[boxed]
     pub async fn retry_dead_letters(&self, webhook: &str, letters: LetterSelection) -> Result<u64> {
         self.apply_to_letters(webhook, letters, DeadLetterAction::Retry)
@@ -24,7 +24,7 @@ impl Metadata {
     /// Deletes letters, and returns their number. See [`Self::retry_dead_letters`].
     ///
     /// # Errors
-    /// `NotFound` if one of `These` does not exist.
+    /// `NotFound` if a letter of `AtPositions` does not exist.
     #[boxed]
     pub async fn discard_dead_letters(
         &self,

@@ -18,7 +18,8 @@ use crate::model::BucketId;
 
 /// Access.
 impl Metadata {
-    /// [`Metadata::request_context`] from the database, or from the settings cache of SQLite.
+    /// Reads the result of [`Metadata::request_context`] from the database, or from SQLite's
+    /// settings cache.
     pub(crate) async fn load_context(
         &self,
         access_key: Option<&str>,

@@ -13,7 +13,8 @@ const END: &str = "~";
 /// Records of the console. All methods fail with `Unavailable` or `Database`. Ids are printable
 /// ASCII.
 impl Metadata {
-    /// The record with this id. Any text may be given.
+    /// Returns the unexpired record with this id. `id` may be any text, and an invalid one finds
+    /// nothing.
     #[boxed]
     pub async fn console_record(
         &self,
@@ -42,8 +43,8 @@ impl Metadata {
         run_query!(self.reader, table::of_owner(kind, owner, before, limit))
     }
 
-    /// Replaces the detail of a record. Returns false, without a change, if the record is no longer
-    /// as it was `read`.
+    /// Replaces the detail of a record. `read` is the record as the caller read it. Returns false,
+    /// without a change, if the record has changed since.
     #[boxed]
     pub async fn update_console_record(
         &self,
@@ -53,14 +54,15 @@ impl Metadata {
         self.swap_console_record(read, Some(detail)).await
     }
 
-    /// Removes a record. Returns false, without a change, if it is no longer as it was `read`.
+    /// Removes a record. Returns false, without a change, if it has changed since the caller `read`
+    /// it.
     #[boxed]
     pub async fn remove_console_record(&self, read: &ConsoleRecord) -> Result<bool> {
         self.swap_console_record(read, None).await
     }
 }
 
-/// PostgreSQL refuses text with a NUL.
+/// Whether `text` can be an id. Other text must not reach PostgreSQL, which refuses a NUL.
 fn is_id(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_graphic())
 }

@@ -1,11 +1,13 @@
 //! Request contexts that were read from PostgreSQL's leader, and the requests that rely on them.
 //!
 //! A request's *context* is everything needed to authorize it: the caller with its policies, and
-//! the bucket with its settings. The *generation* is a token that every change of those replaces.
+//! the bucket with its settings. The *generation* is a token that is replaced whenever any context
+//! may have changed.
 //!
-//! A cached context is only a guess. A request that takes one holds an [`Assumption`], and its
-//! first statement reads the generation too. Until that has confirmed the guess, the request gets
-//! no rows and commits nothing. See `docs/internals/adr/0016-cached-request-contexts.md`.
+//! A cached context may be outdated. A request that takes one holds an [`Assumption`], and its
+//! first statement also reads the generation. Until that statement has confirmed the context, the
+//! request gets no rows and commits nothing. See
+//! `docs/internals/adr/0016-cached-request-contexts.md`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -105,7 +107,7 @@ impl ContextCache {
         }
     }
 
-    /// The cached context, if the time of its last confirmation is acceptable.
+    /// Returns the cached context, if `accepts` returns true for the time of its last confirmation.
     pub(crate) fn get(
         &self,
         access_key: Option<&str>,

@@ -1,10 +1,10 @@
-//! Reads a request's context in one statement, and so from one state. A fork (a writable clone of
-//! another bucket) needs a second statement, for the policies of the buckets that it was cloned
-//! from.
+//! Reads a request's context in one statement, so that all of it comes from the same snapshot. A
+//! fork (a writable clone of another bucket) needs a second statement, for the policies of its
+//! *bases*: the buckets that it was cloned from.
 //!
 //! A request's *context* is everything needed to authorize it: the caller with its policies, and
-//! the bucket with its settings. The *generation* is a token that every change of those replaces. A
-//! key's *limit* is a policy that caps its rights.
+//! the bucket with its settings. The *generation* is a token that is replaced whenever any context
+//! may have changed. A key's *limit* is a policy that caps its rights.
 //!
 //! The statement is a union of rows `(part, a, b, c, d, n)`, where `part` says what the other
 //! columns hold. The row of the part `bucket` also has the bucket's own columns.
@@ -39,9 +39,9 @@ use crate::sql::{Row, Tx, values};
 const PART_COLUMNS: usize = 6;
 
 /// Builds the context statement. `$caller` uses $1 to select at most one row, with the same columns
-/// as in [`BY_KEY`]. $2 is the bucket's name, and $3 is the prefix of the `place` of backups in
-/// that bucket. A NULL account means the built-in first account, whose id is 100000000001. `$more`
-/// adds further parts.
+/// as in [`BY_KEY`]. $2 is the bucket's name. $3 is `s3://BUCKET/`, which finds the metadata
+/// backups stored in that bucket by their location (`backups.place`). A NULL account means the
+/// built-in first account, whose id is 100000000001. `$more` adds further parts.
 macro_rules! context {
     ($caller:expr $(, $more:literal)?) => {
         concat!(
@@ -113,6 +113,10 @@ const BY_ROOT_SECRET: &str = context!(
 );
 
 /// Reads the context of a request. The caller is included even if its key has expired.
+///
+/// A read-only store can't record a new root key, so the process may have replaced it only in
+/// memory (`replaced_roots`). The process's own root key is then accepted, and the recorded root
+/// keys and their sessions are refused.
 pub(crate) async fn context(
     tx: &mut Tx<'_>,
     access_key: Option<&str>,
@@ -189,7 +193,8 @@ struct Parts {
     generation: Option<Generation>,
     secret: Option<StoredSecret>,
     session: Option<SessionRecord>,
-    /// Columns: unused, key limit, id and record of the user, role or provider, expiry.
+    /// Columns: NULL; the key's limit; the id of its user, role or provider; that entity's record
+    /// as JSON; the key's expiry time.
     key: Option<Row>,
     /// Columns: id, canonical id, name.
     account: Option<Row>,
@@ -197,8 +202,8 @@ struct Parts {
     inline: Vec<Row>,
     /// Columns: ARN, and the document unless the policy is built in.
     attached: Vec<Row>,
-    /// Columns: the owner's id, canonical id and name, the storage policy, any limit of the owner's
-    /// quota, then the bucket.
+    /// Columns: the owner's id, canonical id and name; the storage policy; a number that is NULL
+    /// unless the owner has a quota; then the bucket's own columns.
     bucket: Option<Row>,
     settings: Settings,
     backup_keys: BTreeSet<Vec<u8>>,

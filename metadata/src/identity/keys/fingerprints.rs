@@ -17,8 +17,8 @@ pub(crate) const RETIRED: &str = "retired_root_keys";
 /// The setting that is 1 while SQLite's journal may still have the rows from before a conversion.
 pub(crate) const IN_JOURNAL: &str = "fast_fingerprints_in_journal";
 
-/// Returns a fingerprint in the form that all running processes can compare. `others` are existing
-/// fingerprints of this store.
+/// Returns a fingerprint in the form that all running processes can compare: slow after the upgrade
+/// has finished, and fast before. `others` are existing fingerprints of this store.
 pub(crate) async fn stored_form(
     tx: &mut Tx<'_>,
     fingerprint: &Fingerprint,

@@ -20,14 +20,14 @@ use crate::model::AccessKey;
 
 /// Secrets of access keys.
 impl Metadata {
-    /// Gives this handle and all its clones the master keys of the process. Only the first call
-    /// counts.
+    /// Gives this handle and all its clones the master keys of the process. Only the first call has
+    /// an effect.
     pub fn use_keyring(&self, keyring: Keyring) {
         self.inner.secrets.keyring.get_or_init(|| keyring);
     }
 
-    /// Names the root key that the process was started with. While it is the current one, it works
-    /// without any master key. Only the first call counts.
+    /// Sets the root key that the process was started with. While it is the store's current root
+    /// key, it works without any master key. Only the first call has an effect.
     pub fn use_root_key(&self, root: AccessKey) {
         self.inner.secrets.own_root.get_or_init(|| root);
     }

@@ -1,5 +1,5 @@
-//! Encrypts the secrets of existing keys with the current master key, and reports those that
-//! remain.
+//! Encrypts the secrets of existing access keys with the current master key, and reports the
+//! secrets that stay unencrypted or can't be decrypted.
 
 use std::sync::Arc;
 

@@ -22,8 +22,8 @@ impl CommitTimes {
         }
     }
 
-    /// Records a commit as a sample, unless it began before the pause after the last sample had
-    /// ended. A stall therefore counts once, however many commits it delays.
+    /// Records a commit as a sample, unless it began before the end of the pause that follows each
+    /// sample. A stall therefore counts once, however many commits it delays.
     pub(crate) fn record(&mut self, began: Instant, ended: Instant) {
         if began >= self.next_sample {
             self.samples.pop_front();

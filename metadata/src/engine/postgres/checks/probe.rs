@@ -23,7 +23,8 @@ use crate::engine::servers::{
 ///
 /// The last column is the report of a *monitor*, a process beside the server that publishes the
 /// state of its machine in its `application_name`. A server with `holdfast.monitored` must have a
-/// monitor. It counts as down only 30 s after the server started, because it needs time to connect.
+/// monitor. A missing monitor counts as down only 30 s after the server started, because it needs
+/// time to connect.
 const ROLE: &str = concat!(
     "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'), \
      ARRAY(SELECT CAST(r.application_name AS TEXT) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) \

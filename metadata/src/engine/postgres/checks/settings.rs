@@ -46,7 +46,8 @@ impl ServerSettings {
         &self.0.5
     }
 
-    /// `holdfast.single_site`.
+    /// Returns `holdfast.single_site`, the name of the server that may commit without a standby, if
+    /// it is set.
     pub(crate) fn single_site(&self) -> Option<&str> {
         Some(self.0.7.as_str()).filter(|it| !it.is_empty())
     }

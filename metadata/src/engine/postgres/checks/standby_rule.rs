@@ -10,7 +10,8 @@ use crate::engine::servers::DatabaseServer;
 /// name, so commits wait.
 const NO_STANDBY: &str = "__patroni_strict_sync_replica_placeholder__";
 
-/// The check for one leader.
+/// Checks the `synchronous_standby_names` of one leader against the regions of the configured
+/// servers.
 pub(crate) struct StandbyRule {
     leader: DatabaseServer,
     servers: Vec<DatabaseServer>,

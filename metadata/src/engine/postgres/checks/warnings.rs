@@ -69,13 +69,15 @@ type ReplicationAndLimitsRow = (i64, bool, bool, bool, String, i64, i64, i64, i6
 /// The result of [`check`].
 pub(crate) struct SettingsReport {
     pub(crate) warnings: Vec<String>,
-    /// Whether commits wait for a standby in vain: none is connected, or a commit has waited for
-    /// seconds. The second test finds a frozen standby, which stays connected.
+    /// Whether commits wait for a standby that does not confirm them: none is connected, or a
+    /// commit has waited for seconds. The second test finds a frozen standby, which stays
+    /// connected.
     pub(crate) lacks_standby: bool,
     /// Whether there are standbys, but none is synchronous and `[metadata] failover` is not set. A
     /// failover could then lose commits without the operator having accepted that.
     pub(crate) is_asynchronous: bool,
-    /// Whether that risk is ruled out, because standbys are synchronous or `failover` is set.
+    /// Whether standbys are synchronous or `failover` is set, which rules out an unaccepted loss of
+    /// commits.
     pub(crate) is_failover_configured: bool,
     /// How many connections this process's pool may have.
     pub(crate) pool_share: u32,
@@ -142,8 +144,8 @@ pub(crate) async fn check(
     })
 }
 
-/// If the processes together want more connections than are `available`, each gets the same
-/// fraction of its limit.
+/// Returns the number of connections that this process's pool may have. If the processes together
+/// want more connections than are `available`, each gets the same fraction of its limit.
 fn pool_share(pool_size: u32, wanted: i64, available: i64) -> u32 {
     if wanted <= available {
         return pool_size;

@@ -44,7 +44,7 @@ pub(crate) async fn refuse_new_store(
     Ok(())
 }
 
-/// Keeps the row up to date on one leader.
+/// Keeps the row that names the leader's timeline up to date, on one leader.
 pub(crate) struct TimelineRecorder {
     value: String,
     may_exist: bool,

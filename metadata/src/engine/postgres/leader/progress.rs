@@ -1,4 +1,5 @@
-//! A server's position in the database's history.
+//! Reads a PostgreSQL server's position in the write-ahead log: its system identifier, timeline and
+//! LSN.
 //!
 //! A standby does not show an unprivileged role which timeline it replays. Each process therefore
 //! records a new leader's timeline in a row before it writes anything there, and the row reaches
@@ -35,7 +36,7 @@ const COMMITTING: &str = "SELECT backend_xid::text::bigint FROM pg_stat_activity
 pub(crate) struct Progress {
     pub(crate) position: LogPosition,
     pub(crate) is_standby: bool,
-    /// Whether it has received more of the log than it has replayed.
+    /// Whether the server has received more of the log than it has replayed.
     is_replaying: bool,
     /// All transactions that are visible on the server have lower ids.
     xmax: u64,

@@ -251,8 +251,8 @@ impl Watch {
         recorded
     }
 
-    /// Takes a share of the server's marker, or creates a marker. Returns the marker and whether it
-    /// is new.
+    /// Takes the known marker lock in shared mode if this server has it, and otherwise creates a
+    /// new marker. Returns the marker and whether it is new.
     async fn mark(&self, connection: &mut PgConnection) -> Result<(i64, bool), sqlx::Error> {
         warnings::announce_limit(connection, self.leader_state.pool_size()).await?;
         let known = self.leader_state.marker();
@@ -425,9 +425,9 @@ impl Barrier {
 const READ_DRIVE_NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 
 /// Waits until a standby has confirmed everything that is visible on the server, or returns the
-/// reason for the failure. A new leader is also compared with the `known_state` of this process: its
-/// acknowledged writes and its drive numbers. Returns whether a new leader was an asynchronous
-/// standby.
+/// reason for the failure. A new leader is also compared with the `known_state` of this process:
+/// its acknowledged writes and its drive numbers. Returns whether a new leader was an asynchronous
+/// standby. S3 requests are then refused until an operator confirms it (the hold).
 async fn confirm(
     options: &PgConnectOptions,
     marker: i64,

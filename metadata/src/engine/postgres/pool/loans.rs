@@ -48,8 +48,8 @@ struct Loan {
     pid: i32,
     silent: Arc<SilenceSignal>,
     checks: u32,
-    /// Since when the backend had waited for its client at the last check. `unchanged_checks` counts the
-    /// consecutive checks that found the same time.
+    /// When the backend began to wait for its client, as of the last check. `unchanged_checks`
+    /// counts the consecutive checks that found the same time.
     waiting_since_us: Option<i64>,
     unchanged_checks: u32,
 }
@@ -84,7 +84,8 @@ impl SilenceSignal {
 }
 
 impl Loans {
-    /// Returns the loan's id, and its signal.
+    /// Records a loan, which is one use of a connection. Returns the loan's id and its silence
+    /// signal.
     pub(super) fn begin(&mut self, backend: Backend) -> (u64, Arc<SilenceSignal>) {
         let silent = Arc::<SilenceSignal>::default();
         let loan = Loan {
