@@ -148,5 +148,5 @@ fn parse(name: &str) -> Option<Mark> {
     })
 }
 
-/// How long an operation on several drives waits for a slow one.
+/// How long an operation waits for a slow drive.
 const DEADLINE: Duration = Duration::from_secs(2);

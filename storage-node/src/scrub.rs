@@ -511,8 +511,8 @@ impl From<ReportFailed> for StepError {
     }
 }
 
-/// Records up to about [`MAX_MARKS`] evenly spaced points of a cycle. When there are too many,
-/// every second one is dropped.
+/// Records up to about [`MAX_MARKS`] evenly spaced marks in a cycle. A mark is the time at which
+/// the scrub reached a fragment. When there are too many marks, every second one is dropped.
 fn add_mark(marks: &mut Vec<Mark>, at_ms: u64, up_to: &FragmentId, verified: u64, total: u64) {
     let every = (total / (MAX_MARKS as u64 / 2)).max(1);
     if !verified.is_multiple_of(every) {

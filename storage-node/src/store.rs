@@ -63,10 +63,12 @@ pub struct StoreConfig {
     /// Bytes that writes leave free on each file system. Deletes and compaction need some space,
     /// and completely full file systems are slow.
     pub reserve_bytes: u64,
-    /// The size in bytes at which a segment is sealed and a new one started.
+    /// The size in bytes at which a segment (a log file of small fragments) is closed for writes
+    /// and a new one is started.
     pub segment_bytes: u64,
-    /// Fragments of up to this length are packed into segments, which saves a file and its syncs. A
-    /// value above the default needs segment version 2, which release 0.4.0 cannot open.
+    /// Fragments of up to this length are packed into segments (shared log files), which saves a
+    /// file and its syncs. A value above the default needs segment version 2, which release 0.4.0
+    /// cannot open.
     pub packed_bytes: u64,
     /// The period within which the scrub verifies the checksum of every block.
     pub scrub_period_seconds: u64,

@@ -1,5 +1,5 @@
-//! Keeps a process consistent with its cluster: the storage nodes, the clock, the marks that detect
-//! a rollback, and the master key.
+//! Keeps a process consistent with its cluster: the storage nodes, the clock, the marks (counters
+//! that detect a rollback of the database or a drive), and the master key.
 
 pub mod clock_watch;
 pub mod marks;

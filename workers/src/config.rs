@@ -28,7 +28,8 @@ pub struct WorkerConfig {
     /// The same delay when all drives of one of several zones are offline. Usually the zone is only
     /// unreachable, and returns with its data.
     pub zone_gone_seconds: u64,
-    /// Fragments are moved to a drive only if it is at least this many bytes below its share.
+    /// Rebalancing moves fragments to a drive only if the drive holds at least this many bytes less
+    /// than its proportional share.
     pub rebalance_least_bytes: u64,
     /// Overrides the length of a day for lifecycle rules, so that objects expire early. For tests
     /// and for trying out rules.

@@ -149,8 +149,8 @@ impl Worker for Notifier {
         Some(&mut self.metadata)
     }
 
-    /// Ends all deliveries and forgets their status. The new holder continues from the durable
-    /// cursors.
+    /// Ends all deliveries and forgets their status. The next lease holder continues from the
+    /// durable cursors.
     fn lease_lost(&mut self) {
         self.deliveries.cancel_all();
         self.board.retain(|_| false);

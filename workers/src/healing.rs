@@ -1,4 +1,17 @@
 //! Finds missing and damaged fragments, and rebuilds them.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `census` | counts the blobs that have lost redundancy |
+//! | `file_check` | makes each drive compare its index with its files |
+//! | `inventory` | compares the metadata with the fragments on the drives |
+//! | `local_drives` | monitors and scrubs the drives of this process |
+//! | `loss_impact` | computes the effect of losing a given drive |
+//! | `lost` | queues the fragments of lost drives for repair |
+//! | `parity` | checks the parity of sampled blobs against their data |
+//! | `repair` | rebuilds the queued fragments |
+//! | `sample` | reads back a sample of recent writes |
+//! | `verify` | checks the invariants of the whole store |
 
 pub mod census;
 mod file_check;
@@ -15,7 +28,7 @@ use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId};
 
-/// Returns the debt for a fragment that is missing or corrupt on `drive`.
+/// Builds a debt (a row that queues a repair) for a fragment that is missing or corrupt on `drive`.
 pub(crate) const fn debt_on(drive: DriveId, fragment: FragmentId, kind: DebtKind) -> Debt {
     Debt {
         fragment,

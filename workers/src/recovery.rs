@@ -1,4 +1,5 @@
-//! Keeps PostgreSQL's journal on the drives, and tests that the database can be rebuilt from it.
+//! Keeps PostgreSQL's journal (a continuous metadata backup) on the drives, and tests that the
+//! database can be rebuilt from it.
 
 pub mod drill;
 pub mod journal;

@@ -11,7 +11,8 @@ use crate::worker::{Progress, WorkError, Worker};
 const PAUSE: Duration = Duration::from_secs(30);
 const ROWS_PER_STEP: usize = 500;
 
-/// See the module's comment. Every step is idempotent.
+/// The worker that records each bucket's size and deletes expired usage rows. Every step is
+/// idempotent.
 pub struct UsageHistory {
     /// The metadata.
     pub metadata: Metadata,

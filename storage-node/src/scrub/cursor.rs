@@ -18,9 +18,11 @@ use crate::staged::{PublishError, StagedFile, Tree};
 const FOLDER: &str = "scrub";
 const MAGIC: &str = "holdfast-scrub";
 const VERSION: u32 = 1;
-/// A cursor file has at most 2 x [`MAX_MARKS`] marks of under 120 bytes, and a few more lines.
+/// A cursor file has at most 2 x [`MAX_MARKS`] mark lines of under 120 bytes, and a few other
+/// lines.
 const MAX_LEN: usize = 32 << 10;
-/// Maximum number of marks per cycle, which sets the resolution of the last-verified time.
+/// Maximum number of marks (progress checkpoints) per cycle. It sets the resolution of the
+/// last-verified time.
 pub(crate) const MAX_MARKS: usize = 64;
 
 /// A point in a cycle: at `at_ms`, all fragments through `up_to` had been verified.

@@ -1,8 +1,8 @@
 //! Trims the change log as far as its readers allow, and enforces its size limits.
 //!
-//! Rows that every reader has passed are deleted at once. The rows that a stalled reader has not
-//! read, for example because its webhook is down, are kept for days. After that its rows are
-//! deleted anyway and the loss is reported, so that the log does not fill the database's disk.
+//! Rows that every reader has passed are deleted at once. A reader may stall, for example because
+//! its webhook is down. Its unread rows are kept for days. Then they are deleted anyway and the
+//! loss is reported, so that the log does not fill the database's disk.
 //!
 //! The *change log* is a table with a row for each write and delete of an object. Its readers, such
 //! as webhooks, each keep a cursor in it.

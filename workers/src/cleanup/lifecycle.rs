@@ -1,10 +1,10 @@
 //! Applies lifecycle rules when they are due.
 //!
 //! The queue is in the metadata. Every version and upload that a rule affects carries the time of
-//! its next check, so a query costs only as much as is due. Each step takes a page of due entries
-//! and has the metadata check each one. The check decides afresh, under the key's lock, from the
-//! current version and rules. Each step also scans one page of a bucket with new rules, to assign
-//! due dates to its existing versions and uploads.
+//! its next check, so the cost of a query depends only on the number of due entries. Each step
+//! takes a page of due entries and has the metadata check each one. The check decides afresh, under
+//! the key's lock, from the current version and rules. Each step also scans one page of a bucket
+//! with new rules, to assign due dates to its existing versions and uploads.
 //!
 //! The worker keeps no state: after a crash at any point, the next one finds the same queue. A
 //! failed check is retried later and does not block the others.

@@ -14,7 +14,7 @@
 //! Fragments that are unknown to the metadata are left to `healing/inventory.rs`.
 //!
 //! Deleted data is kept for a grace period, or only for seconds while drives are low on space. It
-//! is always kept while a download reads its version (`policy`).
+//! is always kept while a download reads its version. See the `policy` module.
 
 mod policy;
 
@@ -94,7 +94,7 @@ impl Sweeper {
     ) -> Result<Vec<Garbage>, WorkError> {
         let own_rows = due.iter().filter(|(_, is_ours)| *is_ours);
         let mut own_rows: Vec<Garbage> = own_rows.map(|(row, _)| row.clone()).collect();
-        // `begin_sweeps` also spares the blobs of running downloads. Filter them out first anyway,
+        // `begin_sweeps` also skips the blobs of running downloads. Filter them out first anyway,
         // or a download of 10,000 parts would cost 10,000 transactions per round.
         if let (Some(first), Some(last)) = (own_rows.first(), own_rows.last())
             && !cutoff.being_read.is_empty()

@@ -60,8 +60,8 @@ impl Marks {
         }
     }
 
-    /// Adds the drives' journal, so that a new epoch keeps the state that the database has lost as
-    /// a restore point.
+    /// Adds the metadata journal on the drives. When a new epoch begins, the commits that the
+    /// database has lost are then kept as a restore point, from which an operator can recover them.
     #[must_use]
     pub fn with_journal(mut self, files: Arc<dyn JournalStore>) -> Self {
         self.journal = Some(files);
@@ -99,12 +99,13 @@ impl Marks {
         self.store.session(drive)
     }
 
-    /// A drive's mark; `None` if it has none.
+    /// Reads a drive's mark. Returns `None` if the drive was never marked.
     pub(crate) async fn of(&self, drive: DriveId) -> io::Result<Option<Mark>> {
         self.store.read(drive).await
     }
 
-    /// Returns those of `drives` that are behind now, even if the marker has not recorded it yet.
+    /// Returns the members of `drives` that are behind now, even if the marker has not recorded
+    /// that yet.
     ///
     /// # Errors
     /// If the database fails.

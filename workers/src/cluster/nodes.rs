@@ -81,7 +81,8 @@ pub struct NodeWatch {
     /// The name of the lease under which fragments are moved in this region.
     move_lease_name: String,
     observed: ObservedDrives,
-    /// Conflicts that were logged and still exist.
+    /// The drive conflicts that were logged and still exist. In a conflict, a node reports a drive
+    /// that is recorded on another node.
     conflicts: Vec<String>,
     recorded_findings: u64,
     /// The highest lease generation that any drive has reported.
@@ -89,8 +90,8 @@ pub struct NodeWatch {
 }
 
 impl NodeWatch {
-    /// Creates a worker that watches the drives of `store`. Another task polls their nodes. The
-    /// repair among `workers` is woken when a scrub finds damage.
+    /// Creates a worker that watches the drives of `store`. Another task polls their nodes. When a
+    /// scrub finds damage, this worker wakes the repair worker in `workers`.
     pub fn new(metadata: Metadata, store: RemoteStore, workers: &Workers) -> Self {
         Self {
             metadata,

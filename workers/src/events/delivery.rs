@@ -9,8 +9,8 @@
 //! - A refusal of one event blocks only that event's key. Eventually the event becomes a *dead
 //!   letter*: it is stored for an operator, and delivery continues without it.
 //! - A failure of the target pauses all keys. The target is then probed with one event at a time
-//!   until it accepts one. Such an event becomes a dead letter only if the target has accepted
-//!   others since, which shows that the event is the cause.
+//!   until it accepts one. An event that failed in this way becomes a dead letter only if the
+//!   target has since accepted other events, which shows that the event is the cause.
 //!
 //! Dead letters that an operator retries are posted alongside the events: see [`letters`].
 
@@ -57,7 +57,8 @@ pub(super) struct Delivery<L, T> {
     next_check_at: Instant,
     /// Whether more rows may be ready to read.
     has_more_rows: bool,
-    /// A cache of notification rules by number. The rules of a number never change.
+    /// A cache of the buckets' notification rules, by the number that a change records for them.
+    /// The rules with a given number never change.
     rules: HashMap<u64, Option<Arc<Notifications>>>,
     posts: JoinSet<(Post, Instant, PostOutcome)>,
     in_flight: usize,
@@ -522,8 +523,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(())
     }
 
-    /// Handles the response to a test message. One that is refused, or is a day old, is dropped,
-    /// because nothing waits for it.
+    /// Handles the response to a test message. A message that is refused, or is a day old, is
+    /// dropped, because nothing waits for it.
     async fn handle_message_response(
         &mut self,
         message: &TestMessage,

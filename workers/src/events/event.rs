@@ -1,8 +1,8 @@
 //! Converts a row of the change log to an event record in AWS's format.
 //!
-//! As at AWS, only events of writes and deletes have a `sequencer`. It is the bucket's number and
-//! the key's sequence in fixed-width hexadecimal. So a key's later event has the greater string,
-//! even if the bucket was deleted and recreated in between.
+//! As at AWS, only events of writes and deletes have a `sequencer`. It consists of the bucket's id
+//! and the change's sequence number for its key, in fixed-width hexadecimal. So a key's later event
+//! has the greater string, even if the bucket was deleted and recreated in between.
 
 use holdfast_metadata::events::{NotificationRule, Notifications, TestMessage, decode_filter};
 use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind};

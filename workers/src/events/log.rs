@@ -35,7 +35,8 @@ pub(super) trait Log: Send + Sync + 'static {
     fn number(&self) -> u64;
 
     /// Returns whether this process certainly still holds the lease, and so is the only one that
-    /// delivers to the webhook. Does not query the database. Nothing is posted otherwise.
+    /// delivers to the webhook. Does not query the database. Nothing may be posted while this
+    /// returns `false`.
     fn may_post(&self) -> bool;
 
     /// Reads the log after a cursor, without gaps. A key's rows are in the order of its changes.
@@ -48,9 +49,8 @@ pub(super) trait Log: Send + Sync + 'static {
     /// Reads the rule set with this number.
     async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError>;
 
-    /// Returns the reason to withhold a change's event: an access policy denies the user who wrote
-    /// the notification rule the right to list the object's key. Returns `None` unless that is
-    /// certain.
+    /// Returns a reason to withhold a change's event if an access policy denies the rule's author
+    /// the right to list the object's key. Returns `None` unless the denial is certain.
     async fn denial(
         &self,
         author: &RuleAuthor,
@@ -58,7 +58,7 @@ pub(super) trait Log: Send + Sync + 'static {
         change: &Change,
     ) -> Result<Option<String>, MetadataError>;
 
-    /// Records that all changes up to `cursor` are done.
+    /// Saves the delivery's cursor: all changes up to `cursor` are done.
     async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError>;
 
     /// Stores a dead letter.

@@ -1,9 +1,10 @@
 //! The window of one webhook's events from the oldest unfinished one to the last one read from the
-//! change log. It tracks which may be posted now, and how far delivery is complete.
+//! change log. It tracks which events may be posted now, and how far delivery is complete.
 //!
-//! Events are kept in log order. Events of one key wait for each other, and those of different keys
-//! don't. A finished event stays in the window until all earlier ones are done, because the durable
-//! position is a single cursor. After a crash, every event after the cursor is posted again.
+//! Events are kept in log order. Events of one object key are posted one after another, and events
+//! of different keys are independent. A finished event stays in the window until all earlier ones
+//! are done, because the durable position is a single cursor. After a crash, every event after the
+//! cursor is posted again.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 //!
 //! *Debts* (rows that queue a fragment for repair) record only the damage that writers and readers
 //! found, not the fragments of a drive that was just removed. So the census scans the *placement
-//! sets*, the groups of blobs that lie on the same drives. For each it counts the fragments that
-//! are on readable drives and have no debt. `spares` is how many of those may be lost before the
-//! blobs become unreadable.
+//! sets*, the groups of blobs that lie on the same drives. For each set, it counts the fragments
+//! that are on readable drives and have no debt. `spares` is how many of these fragments may be
+//! lost before the blobs become unreadable.
 //!
 //! Blobs that span fewer zones or nodes than they could are counted too, for the worker `spread`.
 //! The cost grows with the number of sets, and so of drives. Each result carries the time of its
@@ -53,15 +53,15 @@ pub struct Risk {
 pub struct Misplaced {
     /// Number of misplaced blobs.
     pub blobs: u64,
-    /// Number of those with a fragment that can move now. The others wait for drives that are
-    /// offline or full.
+    /// Number of misplaced blobs with a fragment that can move now. The others wait for drives that
+    /// are offline or full.
     pub movable: u64,
 }
 
 impl Risk {
-    /// Returns whether more blobs may be at risk than were counted. That is so if a drive that
-    /// counted as intact has since gone offline or been rolled back. It is also so if the drive's
-    /// node has restarted, because the drive may have been rolled back meanwhile.
+    /// Returns whether more blobs may be at risk than were counted. That is the case if a drive
+    /// that counted as intact has since gone offline or been rolled back. It is also the case if
+    /// the drive's node has restarted, because the drive may have been rolled back meanwhile.
     pub fn is_outdated(&self, drives: &[Drive], marks: Option<&Marks>) -> bool {
         let behind = marks.map(|it| it.status().behind).unwrap_or_default();
         drives.iter().any(|drive| {
@@ -180,7 +180,7 @@ impl Census {
         self
     }
 
-    /// Returns those of `drives` that the database has recorded as rolled back.
+    /// Returns the members of `drives` that the database has recorded as rolled back.
     fn recorded_behind(&self, drives: &HashSet<DriveId>) -> HashSet<DriveId> {
         let behind = self.marks.iter().flat_map(|marks| marks.status().behind);
         let behind = behind.map(|(drive, _)| drive);
@@ -322,7 +322,7 @@ struct Drives {
     behind: HashSet<DriveId>,
     /// Plans moves into more zones or nodes, among the drives in their current states.
     spread: Option<Spread>,
-    /// The same as if all drives were healthy.
+    /// Like `spread`, but as if all drives were healthy.
     spread_if_healthy: Option<Spread>,
 }
 

@@ -7,10 +7,10 @@
 //!
 //! A fragment that a placement expects and the drive lacks becomes a debt (a pending repair). A
 //! fragment that no placement expects may belong to a running write. So it is examined only when
-//! the timestamp in its blob's id is older than any write can take. If the metadata has never seen
-//! the id, it *condemns* the id, so that no write can commit it later. The fragment is then
-//! recorded as a stray (an orphan) and quarantined. The repair's sweep of strays deletes it much
-//! later, after checking everything again.
+//! the timestamp in its blob's id is older than the longest possible write. If the metadata has
+//! never seen the id, it *condemns* the id, so that no write can commit it later. The fragment is
+//! then recorded as a stray (an orphan) and quarantined. The repair worker deletes it much later,
+//! after checking everything again.
 //!
 //! The two sides are read at different times, so an absence from one list proves nothing. A
 //! fragment that seems missing is requested by name, and the debt is recorded only if the placement
@@ -121,7 +121,7 @@ pub struct Inventory {
     /// `None` until the first step under a lease has loaded it.
     checkpoint: Option<Checkpoint>,
     saved_ms: u64,
-    /// The first blob and the findings of the short pass over the newest blobs that follows a
+    /// The starting blob and the findings of the short pass over the newest blobs that follows a
     /// restart. They are kept in case that pass must be repeated.
     recent_to_repeat: Option<(BlobId, InventoryReport)>,
     behind: Option<RollbackChecks>,

@@ -16,8 +16,8 @@ use holdfast_types::{Drive, DriveId};
 
 use crate::worker::WorkError;
 
-/// Counts the data that is at stake if `drive` is lost, given the states of the other drives in
-/// `drives`.
+/// Counts the fragments on `drive`, and the spares that their blobs would have left if it were
+/// lost. `drives` gives the states of the other drives.
 ///
 /// # Errors
 /// A metadata query failed, or a placement is unreadable, so its blob may depend on the drive.

@@ -138,8 +138,8 @@ impl LostDrives {
         })
     }
 
-    /// Finishes a walk. A blob that is repaired during a walk may change its set and be missed, so
-    /// only a walk that finds nothing proves that nothing is left.
+    /// Finishes a walk. A blob that is repaired during a walk may move to another placement set and
+    /// be missed, so only a walk that finds nothing proves that nothing is left.
     async fn end(&mut self, walk: Walk) -> Result<Progress, WorkError> {
         let pause = walk.began.elapsed() * 10;
         if walk.has_reported {
@@ -211,7 +211,8 @@ impl LostDrives {
             .collect()
     }
 
-    /// Reports the debts of a page of blobs, those with the fewest spares first.
+    /// Reports the debts of a page of blobs, starting with the blobs that have the fewest spares
+    /// (further fragment losses that they can survive).
     async fn step(&mut self, walk: &mut Walk) -> Result<(), WorkError> {
         let (lost, found, has_found) = (&self.lost, &mut self.found_fragments, &mut walk.has_found);
         let rank = |set: &PlacementSet| {

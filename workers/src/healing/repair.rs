@@ -115,8 +115,8 @@ impl Round {
     }
 
     /// Restarts the scan at the most urgent blobs. Each restart retries the blobs that can't be
-    /// repaired. The next restart is delayed in proportion to the time that those took, so that the
-    /// scan also reaches the blobs after them.
+    /// repaired. The next restart is delayed in proportion to the time wasted on these blobs, so
+    /// that the scan also reaches the blobs after them.
     fn restart_walk(&mut self) {
         self.selection = Selection::new(SetFilter::Damaged);
         self.restart = Instant::now() + RESTART_AFTER + std::mem::take(&mut self.wasted_time) * 4;
@@ -163,8 +163,8 @@ impl Repairer {
         self
     }
 
-    /// Lets the worker delete old copies before their grace period ends, on drives that are low on
-    /// space.
+    /// Lets the worker delete the old copies of moved fragments before their grace period ends, on
+    /// drives that are low on space.
     #[must_use]
     pub fn with_sweep_policy(mut self, sweep_policy: SweepPolicy) -> Self {
         self.pressure = Some(SpacePressure::new(sweep_policy));
@@ -419,9 +419,9 @@ impl Worker for Repairer {
         MOVE_LEASE
     }
 
-    /// Returns the default share of the time that the repair may work. It works without rests if
-    /// clients are idle or the repair is urgent. That applies only once the round has repaired
-    /// something, so that a round of blocked fragments does not spin.
+    /// Returns the default share of the time that the repair may work. The repair works without
+    /// rests if clients are idle or it is urgent, but only once the round has repaired something.
+    /// Otherwise a round of blocked fragments would spin.
     fn default_pace(&self) -> u8 {
         let is_repairing = self.round.as_ref().is_some_and(|it| it.cleared_debts > 0);
         match is_repairing && (self.clients.are_idle() || self.is_urgent()) {
@@ -517,9 +517,10 @@ impl Worker for Repairer {
 const NAME: &str = "repair";
 /// How long a new urgent debt waits behind a backlog that is being repaired.
 const RESTART_AFTER: Duration = Duration::from_secs(10);
-/// While clients are busy, each rebuild also rests within its task, because rests between tasks
-/// don't improve client latency. This is the ratio of rest to work at a pace of 50%. It is 2 for
-/// the pace, times the 4 large blobs that are rebuilt concurrently.
+/// The ratio of rest to work within a rebuild task at a pace (share of the time spent working) of
+/// 50%. It is 2 for the pace, times the 4 large blobs that are rebuilt concurrently. While clients
+/// are busy, each rebuild rests within its task, because rests between tasks don't improve client
+/// latency.
 const REST_FACTOR_AT_HALF_PACE: u32 = 8;
 /// Pause after a round that repaired nothing. With many blocked fragments, the pause is as long as
 /// the round took.

@@ -1,10 +1,10 @@
 //! Crash tests: repair, drain and rebalance are killed at every step and then restarted.
 //!
-//! Every metadata statement and every call to a drive is a step. A run is cut at step `n` as if the
-//! process had died: that step is either not done or its reply is lost, and no later step runs. At
-//! that moment every fragment must be intact at its placement, except the one that was lost
+//! Every metadata statement and every call to a drive is a step. A run is cut off at step `n` as if
+//! the process had died: that step is either not done or its reply is lost, and no later step runs.
+//! At that moment every fragment must be intact at its placement, except the one that was lost
 //! beforehand. A new process must then finish the work, and after the grace period no orphan may
-//! remain. (Row F20 of the fault matrix, and every point between.)
+//! remain. This covers row F20 of the fault matrix, at every step.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,7 +29,7 @@ use crate::testing::{HOUR_MS, World};
 use crate::worker::{Progress, Worker};
 use crate::{Drainer, Rebalancer, Repairer};
 
-/// Counts steps, and fails all steps after the cut.
+/// Counts steps, and fails all steps after the cut (the simulated crash).
 #[derive(Default)]
 struct Steps {
     count: AtomicU64,

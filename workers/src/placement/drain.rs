@@ -73,7 +73,7 @@ pub async fn saved_drain_progress(
     saved_progress(metadata, metadata.region()).await
 }
 
-/// The draining drives among `records`, of any region, that were empty at their last count.
+/// Returns the draining drives among `records`, of any region, that were empty at their last count.
 ///
 /// # Errors
 /// `Unavailable`, `Database`, `Corrupt`.

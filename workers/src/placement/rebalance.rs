@@ -2,10 +2,11 @@
 //! the data, and moves no more than necessary.
 //!
 //! New blobs go where there is free space, so drives even out by themselves, but after a drive is
+//! New blobs go where there is free space, so drives even out by themselves, but after a drive is
 //! added that would take too long. A *count* pass feeds all *placement sets* (groups of blobs on
-//! the same drives) to a [`DriveUsage`]. If a drive is far from its share, a *move* pass feeds them
-//! to the resulting [`BalancePlan`] and carries out its moves. In a large cluster the plan decides
-//! on whole sets, and only the members of those that move are read.
+//! the same drives) to a [`DriveUsage`]. If a drive is far from its share, a *move* pass feeds the
+//! sets to the resulting [`BalancePlan`] and carries out its moves. In a large cluster the plan
+//! decides on whole sets, and only the blobs of the sets that move are read.
 //!
 //! All state is in the metadata, so after a crash at any point the next count finds what is left.
 //! Rebalancing pauses while repairs are pending.
@@ -330,8 +331,9 @@ impl Planner for RebalancePlanner {
 /// A chunk is a drive's mean load divided by this. A drive then ends within 2 % of its share, and
 /// most sets fit into one chunk.
 const CHUNKS_PER_DRIVE: u64 = 50;
-/// Rebalancing waits for the worker `spread` if many blobs are in too few zones or nodes. With
-/// fewer blobs than this, their fraction says too little, and it does not wait.
+/// Rebalancing waits for the worker `spread` if a large fraction of the blobs is in too few zones
+/// or nodes. If the store has fewer blobs than this, that fraction is not meaningful, and
+/// rebalancing does not wait.
 const MIN_BLOBS_TO_AWAIT_SPREAD: u64 = 500;
 /// A pass is repeated at once only if it moved at least a tenth of the wanted bytes.
 const MIN_PROGRESS_DIVISOR: u64 = 10;

@@ -401,8 +401,8 @@ struct Batch {
     moves: Vec<PlannedMove>,
     /// The length of each blob that the step examines, whether or not it must move.
     met: Vec<u64>,
-    /// The lengths of those examined blobs that count towards the job's progress: they must move,
-    /// or this job has already moved them.
+    /// The lengths of the examined blobs that count towards the job's progress, because they must
+    /// move or this job has already moved them.
     settled: Vec<u64>,
     cursor: Option<holdfast_metadata::placement::reencode::Cursor>,
 }
@@ -485,7 +485,8 @@ const MAX_ERRORS: usize = 20;
 /// Number of attempts while drives or memory are lacking, before a blob counts as failed. Each is
 /// followed by a pause of up to a minute.
 const MAX_BLOCKED_ATTEMPTS: u32 = 60;
-/// The same limit for an unreadable blob, which may have moved while it was being read.
+/// Number of attempts before an unreadable blob counts as failed. The blob may only have moved
+/// while it was being read.
 const UNREADABLE_ATTEMPTS: u32 = 2;
 /// Duration of a job's lease, which is how long a dead worker blocks its job.
 const LEASE_MS: u64 = 10_000;

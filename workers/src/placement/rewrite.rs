@@ -37,7 +37,7 @@ pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
     async fn commit(&self, blob: &B, to: Placement, debts: Debts) -> Result<SwitchOutcome>;
     /// Releases the reservation of a generation that will not be committed.
     async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()>;
-    /// Converts the end of the rewrite to the implementor's result.
+    /// Converts the way in which the rewrite ended to the implementor's outcome.
     async fn outcome(&self, blob: &B, end: RewriteResult) -> Result<O>;
 
     /// Runs all steps in order.

@@ -41,8 +41,8 @@ pub type Spreader = Relocator<SpreadPlanner>;
 
 /// Plans the moves of a [`Spreader`].
 pub struct SpreadPlanner {
-    /// The repair's handle. The census listens to it, so signalling it after a pass makes the
-    /// census count again.
+    /// The repair's handle. The census subscribes to its changes, so a signal after a pass triggers
+    /// a new census count.
     repair: RepairHandle,
     risk: watch::Receiver<Option<Risk>>,
     handle: SpreadHandle,

@@ -72,8 +72,8 @@ impl TaskQueue {
         }
     }
 
-    /// Returns whether the caller should plan more jobs. It should not while helpers give back more
-    /// jobs than this process can run.
+    /// Returns whether the caller should plan more jobs. Returns `false` if the queue is full, or
+    /// while helpers give back more jobs than this process can run.
     pub(crate) fn wants_jobs(&self) -> bool {
         let wanted = self.task_len * (1 + self.wanted_posted_tasks());
         self.queue.len() < wanted && self.returned.len() < wanted
@@ -208,7 +208,8 @@ impl TaskQueue {
     }
 }
 
-/// A helper's outcome without its failures, which this process tries again.
+/// Removes the failures from a helper's outcome, because this process retries the failed job
+/// itself.
 fn without_failures(outcome: Outcome) -> Outcome {
     Outcome {
         blocked: 0,

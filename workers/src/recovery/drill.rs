@@ -144,9 +144,9 @@ impl Worker for DrillWorker {
                 if self.has_failed_once =>
             {
                 tracing::error!("the recovery drill failed: {error}");
-                // Record the lost rows now. The journal is then started again from a copy of the
-                // database, so the next drill would pass even if it is the database that lacks
-                // them.
+                // Record the lost rows now. The journal is then restarted from a copy of the
+                // database, so the next drill would pass even if the rows are missing from the
+                // database.
                 if matches!(error, DrillError::LostRows(_)) && !self.metadata.is_embedded() {
                     self.metadata.note_lost_rows().await?;
                 }

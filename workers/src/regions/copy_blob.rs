@@ -93,8 +93,9 @@ impl Shared {
         self.throttles.rate(lane.source()?, metadata.now_ms())
     }
 
-    /// Takes a slot in `lane` for a blob of `len` bytes, and returns the state of the copy. It is
-    /// set up as a first attempt by the lease holder, and callers override that if needed.
+    /// Takes a slot in `lane` for a blob of `len` bytes, and returns the state of the copy. The
+    /// state describes a first attempt by the lease holder. Callers override these fields if
+    /// needed.
     pub(super) fn admit(
         &self,
         metadata: &Metadata,

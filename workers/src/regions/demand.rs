@@ -1,9 +1,9 @@
 //! Manages this region's copies on demand, which cache other regions' blobs: see
 //! [`holdfast_metadata::regions::demand`].
 //!
-//! It sums the gateways' read reports, evicts the coldest copies to free space, and queues the
-//! blobs that were read often enough or are [pinned](pins) by an operator. The transfers then copy
-//! them like any other blob. A restart loses only the read counts.
+//! This module sums the gateways' read reports, evicts the coldest copies to free space, and queues
+//! the blobs that were read often enough or are [pinned](pins) by an operator. The queued blobs are
+//! then copied like any other blob. A restart loses only the read counts.
 //!
 //! A *full copy* is a regular, permanent copy in another region, and a *victim* is a copy on demand
 //! that is chosen for eviction. Each policy has a *budget* of bytes for copies on demand.
@@ -50,8 +50,8 @@ pub(super) struct Demand {
     pub(super) interval: Option<Duration>,
     has_more: bool,
     read_counts: ReadCounts,
-    /// Per policy, the blobs that were read often enough, each with the time of its first counted
-    /// read.
+    /// Per policy, the blobs that were read often enough to be copied, each with the time of the
+    /// first of those reads.
     waiting: BTreeMap<String, VecDeque<(BlobId, u64)>>,
 }
 

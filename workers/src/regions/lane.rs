@@ -8,9 +8,8 @@
 //! requests to the nodes. [`Blobs`] bounds the bytes in flight on the link, for all reads together.
 //!
 //! A copy has one of three priorities ([`CopyPriority`]): a request waits for it, it belongs to a
-//! new write, or it belongs to an older object.
-//! One copy of each priority can always run, so that copying huge old blobs never blocks new
-//! writes.
+//! new write, or it belongs to an older object. One copy of each priority can always run, so that
+//! copying huge old blobs never blocks new writes.
 //!
 //! *Helpers* are the region's other worker processes. The *spool* is the region's cache of blocks
 //! that were recently read from other regions.
@@ -163,10 +162,10 @@ impl Lane {
     }
 
     /// Gives a lane of large copies the rate of the network route to its source
-    /// ([`Blobs::far_rate`]). Unless that is 0, it replaces the lane's own measurement. Large
-    /// copies consume their blocks late and in bursts, so the lane's measurement is too low on a
-    /// fast link and too high on a slow one. Lanes of small copies ignore the call, because the
-    /// route's rate is not measured for their batched reads.
+    /// ([`Blobs::far_rate`]). A rate other than 0 replaces the lane's own measurement. Large copies
+    /// consume their blocks late and in bursts, so the lane's measurement is too low on a fast link
+    /// and too high on a slow one. Lanes of small copies ignore the call, because the route's rate
+    /// is not measured for their batched reads.
     pub(super) fn set_route_rate(&self, bytes_per_second: u64) {
         if matches!(self.id, LaneId::Large(_)) {
             self.load.lock().route_rate = bytes_per_second;

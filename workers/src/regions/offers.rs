@@ -61,9 +61,9 @@ pub(super) struct Offers {
     waiting: Vec<u64>,
     /// Number of tasks claimed by helpers as of the last exchange.
     claimed: usize,
-    /// The generation of the lease under which this worker last saw no tasks in the database. Until
-    /// then it keeps collecting, because an earlier holder or a lost response may have left tasks
-    /// behind.
+    /// The lease generation under which this worker last saw no tasks in the database. While it
+    /// differs from the current generation, the worker keeps collecting tasks, because an earlier
+    /// holder or a lost response may have left some behind.
     empty_in_term: Option<u64>,
     no_offers_until: Option<Instant>,
     is_only_worker: bool,
@@ -83,7 +83,7 @@ impl Offers {
     }
 
     /// Periodically checks whether the region has other workers. If the query fails, assumes that
-    /// it has.
+    /// there are other workers.
     pub(super) async fn count_workers(&mut self, metadata: &Metadata) {
         if (self.workers_counted_at).is_some_and(|at| at.elapsed() < COUNT_WORKERS_EVERY) {
             return;

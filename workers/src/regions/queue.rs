@@ -2,10 +2,10 @@
 //! source region.
 //!
 //! Buckets are served round-robin. Each bucket has three *lists* of pending copies in the metadata,
-//! each named by a `CopyQueueId`. There is one for each [`CopyPriority`], which the code also calls
-//! a *turn*. In order of priority, they hold blobs that a request is waiting for, new writes, and
-//! older objects. Every lane reads every list with its own cursors and keeps only its own blobs, so
-//! a full lane blocks no other. Lanes at the same position share a page.
+//! each named by a `CopyQueueId`. There is one list for each [`CopyPriority`]. In order of
+//! priority, they hold blobs that a request is waiting for, new writes, and older objects. Every
+//! lane reads every list with its own cursors and keeps only its own blobs, so a full lane blocks
+//! no other. Lanes at the same position share a page.
 //!
 //! A bucket's *safe point* is its newest snapshot of which the region has every object. Among the
 //! new writes, those that the next safe point [waits for](super::points) come first.
@@ -83,8 +83,9 @@ impl Queue {
         self.lanes.get_mut(lane).map(|it| &mut it.1)
     }
 
-    /// Returns the buckets for which the blobs of the next safe point should be looked up: those
-    /// with new writes waiting for a lane, unless blobs from the last lookup are still queued.
+    /// Returns the buckets for which the blobs of the next safe point should be looked up. These
+    /// are the buckets with new writes waiting for a lane, except those that still have queued
+    /// blobs from the last lookup.
     pub(super) fn backlogged_buckets(&self) -> BTreeSet<BucketId> {
         let lanes = self.lanes.values().filter(|it| it.0.source().is_some());
         let readers = lanes.flat_map(|it| &it.1.readers);

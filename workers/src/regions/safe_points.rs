@@ -109,7 +109,7 @@ impl SafePoints {
     }
 
     /// Creates and deletes safe points to match the current settings and regions. Returns whether
-    /// more buckets may need that.
+    /// more buckets may need such changes.
     async fn align(
         &mut self,
         token: &str,
@@ -241,7 +241,7 @@ fn min_freed_bytes(drive: &Drive) -> u64 {
     (drive.capacity_bytes / 100).min(1 << 30)
 }
 
-/// Returns the full drives in those of the policy's pools that reject writes, in online regions.
+/// Returns the full drives of the policy's pools that are in online regions and reject writes.
 fn full_drives<'a>(
     policy: &Policy,
     reach: &RegionAvailability,
@@ -255,8 +255,8 @@ fn full_drives<'a>(
 }
 
 /// Returns the old points of the fewest buckets that together hold `wanted_bytes`. Returns nothing
-/// if all of them together hold less, because the pool would stay full, or while an earlier drop
-/// may still free space.
+/// if all old points together hold less, because the pool would stay full. Also returns nothing
+/// while an earlier drop may still free space.
 fn points_to_drop<'a>(
     points: &[&'a SafePoint],
     wanted_bytes: u64,

@@ -204,8 +204,8 @@ impl Transfers {
     }
 
     /// Offers the next copies of full lanes to other workers. Copies under a bandwidth limit are
-    /// not offered, so that the limit holds for the entire region. Neither are copies that a
-    /// request is waiting for, because waiting for a helper would delay them.
+    /// not offered, so that the limit holds for the entire region. Copies that a request is waiting
+    /// for are not offered either, because waiting for a helper would delay them.
     fn offer(&mut self, metadata: &Metadata) {
         let Some(wanted) = self.offers.wanted(metadata) else {
             return;
@@ -301,8 +301,8 @@ impl Transfers {
             self.queue.retry_now();
         }
         let copied = match copied {
-            // The copy may have begun under an earlier tenure of the lease, so this does not prove
-            // that the lease is lost now. If it is, the next renewal detects that.
+            // The copy may have begun under an earlier term of the lease, so this error does not
+            // prove that the lease is lost now. The next renewal detects a real loss.
             Err(error @ MetadataError::LeaseLost(_)) => Copied::Failed(error.to_string()),
             copied => copied?,
         };

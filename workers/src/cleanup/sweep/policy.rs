@@ -2,9 +2,9 @@
 //! within seconds while drives are low on space, but never while a running read needs it.
 //!
 //! Each gateway reports its reads ([`GatewayReads`]). The report lists the object versions of the
-//! long reads, and those versions are kept. For all other reads, including future ones, it gives a
-//! time before which none of them began. An unlisted version may be deleted if it was removed
-//! before that time in every report, because a read that begins after the removal does not find the
+//! long reads, and those versions are kept. The report also gives the earliest start time of all
+//! other reads, including future ones. An unlisted version may be deleted if it was removed before
+//! that time in every report, because a read that begins after the removal does not find the
 //! version.
 //!
 //! A gateway that stops reporting may be dead, frozen or cut off from the database. Its listed
@@ -134,7 +134,7 @@ impl Cutoff {
         }
     }
 
-    /// Restricts the cutoff so that it spares the reads of `gateway`.
+    /// Restricts the cutoff so that the data that `gateway` is reading is kept.
     fn restrict_for(&mut self, gateway: &GatewayReads, grace: Duration, now_ms: u64) {
         let silence = Duration::from_millis(gateway.seen_ms_ago);
         if silence >= grace.max(MIN_REPORT_VALIDITY) {

@@ -55,7 +55,7 @@ pub struct Marker {
     /// How long the marks must stay unchanged before a waiting claim is granted.
     quiet_period: Duration,
     observation: Option<Observation>,
-    /// Whether another process was granted all counters of the last round.
+    /// Whether all counters that the last round requested were granted to another process instead.
     has_lost_race: bool,
 }
 

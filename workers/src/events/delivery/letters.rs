@@ -1,9 +1,9 @@
 //! Posts *dead letters* (events that were set aside after repeated refusals) again when an operator
 //! requests it.
 //!
-//! They are posted one at a time, the oldest first, and never concurrently with an event of the
-//! same key. A letter arrives after the later events of its key, and its `sequencer` shows the true
-//! order.
+//! The letters are posted one at a time, the oldest first, and never concurrently with an event of
+//! the same object key. A letter arrives after the later events of its key, and its `sequencer`
+//! field shows the true order.
 //!
 //! If the target refuses a letter, the retry ends at once. If the target fails, other posts are
 //! tried in between, and the retry ends after a timeout. In both cases the event remains a dead
@@ -64,8 +64,8 @@ impl DeadLetterState {
         self.count.all += 1;
     }
 
-    /// Returns when to check for the next letter. Returns `None` if there are none, or if one is
-    /// waiting for a response.
+    /// Returns when to check for the next letter. Returns `None` if there are no letters, or if a
+    /// letter is waiting for a response.
     pub(super) fn next_wake_at(&self) -> Option<Instant> {
         match &self.next {
             // The letter or an event of its key is in flight, and that response wakes the loop.

@@ -75,8 +75,9 @@ impl Inventory {
     }
 
     /// Returns whether the drive that the placement names lacks the fragment. A drive that is
-    /// merely offline does not count, except after a restore: the other copy is usually left over
-    /// from a move, and adopting it would undo the move.
+    /// merely offline does not count as lacking it, because the other copy is usually left over
+    /// from a move, and adopting that copy would undo the move. The exceptions are an unconfirmed
+    /// restore of the metadata, and a fragment that already has a debt.
     async fn lacks_fragment(
         &self,
         placed_drive: Option<DriveId>,

@@ -5,8 +5,9 @@
 //! because a recent repair may have put a fragment of an old blob on the drive.
 //!
 //! A rollback is detected by the drive's *mark*, a counter that it shares with the database and
-//! that advances every few seconds. A shorter rollback can't be detected. So after every restart of
-//! a storage node, the blobs of its last minutes are compared too, without an alarm.
+//! that advances every few seconds. A rollback by less than that interval can't be detected. So
+//! after every restart of a storage node, the blobs written in the minutes before the restart are
+//! compared too, without raising an alarm.
 //!
 //! Missing fragments are recorded as *debts*, the rows that queue a repair. The *reconcile state*
 //! lasts from a restore of the metadata until an operator confirms it.
@@ -73,7 +74,8 @@ impl RollbackChecks {
         self.reconciling_since_ms = [reconcile_pending_since_ms, shown];
     }
 
-    /// Starts passes for those of `online` that need one. Returns the drives that have a pass.
+    /// Starts a pass for each drive in `online` that needs one. Returns the drives that have a
+    /// pass.
     fn plan(&mut self, online: Vec<DriveId>, now_ms: u64) -> Vec<(DriveId, Pass)> {
         let behind = self.marks.status().behind;
         for &drive in &online {

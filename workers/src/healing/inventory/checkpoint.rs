@@ -4,8 +4,9 @@
 //! A *cycle* is one complete comparison of the metadata with the drives. The *reconcile state*
 //! lasts from a restore of the metadata until an operator confirms it.
 //!
-//! A stale checkpoint only repeats work. One from another reconcile state is ignored: the database
-//! was restored, or the restore was confirmed, and both call for a new cycle.
+//! A stale checkpoint only causes work to be repeated. A checkpoint from another reconcile state is
+//! ignored: either the database was restored or the restore was confirmed, and both need a new
+//! cycle.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -80,8 +81,8 @@ impl Inventory {
         Ok(cycle)
     }
 
-    /// Begins the check of the drives' folders. A cycle that only repeats the last one checks just
-    /// the drives that it skipped or could not check.
+    /// Begins the check of the drives' folders. A cycle that only repeats the previous cycle checks
+    /// just the drives that the previous cycle skipped or could not check.
     fn begin_file_check(&mut self, report: &mut InventoryReport) -> FileCheck {
         let is_repeat = std::mem::take(&mut self.is_repeat) && Instant::now() < self.files_due;
         if !is_repeat {

@@ -84,7 +84,7 @@ impl Cycle {
 }
 
 impl Page {
-    /// The last blob whose fragments are compared with it.
+    /// Returns the last blob id that this page covers.
     fn end(&self) -> BlobId {
         self.placements.as_ref().map_or(NEWEST, PlacementPage::end)
     }
@@ -252,9 +252,9 @@ impl Inventory {
     }
 }
 
-/// Returns whether more of the drive's ids must be listed. If the listing reached the drive's end
-/// before this page was read, it is continued only if the page expects more fragments, which must
-/// have been written since.
+/// Returns whether more of the drive's ids must be listed. A listing may have reached the drive's
+/// end before this page was read. It then continues only if the page expects more fragments, which
+/// must have been written since.
 fn needs_list(walk: &Walk, page: u64, expected: &BTreeSet<FragmentId>) -> bool {
     let has_grown = walk.listed_for < page && !expected.is_empty();
     walk.ids.is_empty() && (!walk.has_ended || has_grown)

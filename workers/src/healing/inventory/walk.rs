@@ -2,8 +2,9 @@
 //! each drive, and the *walks* (paged listings) over the drives' fragments in the order of their
 //! ids.
 //!
-//! A walk keeps the ids beyond the current page for later pages, so each id is listed once. A page
-//! visits only the drives on which it expects a fragment or whose next id is within it.
+//! A walk keeps the ids beyond the current page for later pages, so each id is listed once. A drive
+//! is visited for a page only if the page expects a fragment on it, or if its next listed id is in
+//! the page's range.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

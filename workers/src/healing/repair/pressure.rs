@@ -1,9 +1,9 @@
 //! Allows the old copies of moved fragments on a drive that is low on space to be deleted before
 //! their grace period ends.
 //!
-//! Like deleted objects, they are kept until the short reads that began before their move have
-//! ended. A long download needs no such protection: it looks up the placement again and continues
-//! with the new fragments.
+//! Like the data of deleted objects, the old copies are kept until the short reads that began
+//! before the move have ended. A long download needs no such protection: it looks up the placement
+//! again and continues with the new fragments.
 
 use std::collections::HashMap;
 

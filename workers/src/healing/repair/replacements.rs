@@ -1,13 +1,14 @@
 //! Enforces the rule for deleting a stray (a leftover fragment) of a live blob: every block of its
 //! replacement must be read back first.
 //!
-//! | the stray | its replacement |
-//! |---|---|
-//! | is of the current generation (drain, rebalance, spread, repair) | the same fragment, on the
-//! drive that the placement names |
-//! | is of another generation (re-encode, transition) | all fragments of the region's placement |
-//! | is in a region without a placement (a dropped copy) | all fragments of another region's
-//! placement |
+//! The replacement depends on the kind of stray:
+//!
+//! - A stray of the current generation (left by a drain, rebalance, spread or repair) is replaced
+//!   by the same fragment on the drive that the placement names.
+//! - A stray of another generation (left by a re-encode or transition) is replaced by all fragments
+//!   of the region's placement.
+//! - A stray in a region without a placement (a dropped copy) is replaced by all fragments of
+//!   another region's placement.
 //!
 //! If the replacement is damaged, a *debt* (a pending repair) is recorded for it and the stray is
 //! kept, so that the repair can use the stray (`moves/old_copy.rs`).
@@ -70,8 +71,9 @@ struct Read {
 }
 
 impl ReadBack {
-    /// Returns, for each of the first `strays` of `drive`, whether it has an intact replacement or
-    /// needs none. The result ends with the stray that exhausts the `budget`.
+    /// Returns, for each of `strays` on `drive`, whether it has an intact replacement or needs
+    /// none. The result may be shorter than `strays`: it ends with the stray that exhausts the
+    /// `budget`.
     pub(super) async fn check(
         &mut self,
         mover: &Mover,

@@ -3,7 +3,8 @@
 //!
 //! A stray is first committed as *doomed*, so that nothing uses it again. Then it is deleted from
 //! its drive, and finally its row is removed. The first step needs the drive's *mark*, a counter
-//! that it shares with the database, so that a database that was rolled back deletes nothing.
+//! that the drive and the database both record. A database that was rolled back does not know the
+//! mark, and so deletes nothing.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -177,9 +178,9 @@ impl StrayPass {
     }
 }
 
-/// Asks the metadata to doom the `surplus` strays, whose replacements are intact, and deletes those
-/// that it dooms. `interrupted` are strays that an earlier pass doomed. Those are also deleted if
-/// they block a repair.
+/// Asks the metadata to doom the `surplus` strays, whose replacements are intact, and deletes the
+/// strays that were doomed. `interrupted` lists strays that an earlier pass doomed but did not
+/// delete. They are also deleted if they block a repair.
 async fn delete(
     step: &StrayStep<'_>,
     drive: DriveId,
@@ -220,8 +221,8 @@ async fn delete(
     Ok(())
 }
 
-/// Returns the doomed strays among `doomed_strays_left` that block a repair, because their replacement was lost
-/// before they were deleted.
+/// Returns the strays in `doomed_strays_left` that block a repair, because their replacement was
+/// lost before they were deleted.
 ///
 /// The repair can't read a doomed stray, and can't write that fragment to the stray's drive, which
 /// may be the only possible target. So the stray is deleted after all, provided that K other

@@ -63,8 +63,8 @@ fn broken(invariant: Invariant, message: impl Into<String>) -> Problem {
     }
 }
 
-/// Returns the placement that reads and repairs use: that of the highest generation, if the blob is
-/// live.
+/// Returns the placement that reads and repairs use, which is the one with the highest generation.
+/// Returns `None` if the blob is not live or that placement is invalid.
 pub(super) fn current(blob: &BlobAudit) -> Option<(&PlacementAudit, Layout)> {
     let is_live = blob.state.as_deref() == Some("live");
     let newest = blob.placements.last().filter(|_| is_live)?;

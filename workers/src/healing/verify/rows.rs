@@ -84,8 +84,8 @@ impl Run<'_> {
         }
     }
 
-    /// Compares the usage counters, on which quotas rely, with the actual contents. Both come from
-    /// one snapshot, so they must match exactly.
+    /// Compares the usage counters (`told`), on which quotas rely, with the actual contents
+    /// (`counted`). Both come from one snapshot, so they must match exactly.
     async fn totals(&mut self) -> Result<(), VerifyError> {
         let mut after = BucketId(i64::MIN);
         loop {

@@ -58,8 +58,9 @@ struct Chunk {
 
 impl Chunks {
     /// Returns a blob's targets. These are the targets of its chunk if the blob still fits.
-    /// Otherwise `choose` returns new targets and the size of the new chunk. `marked` are the
-    /// fragments that must move. Blobs share a chunk only if those are on the same drives.
+    /// Otherwise `choose` returns new targets and the size of the new chunk. `marked` lists the
+    /// fragments that must move. Blobs share a chunk only if their marked fragments are on the same
+    /// drives.
     pub(crate) fn targets(
         &mut self,
         location: &BlobLocation,

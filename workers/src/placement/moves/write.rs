@@ -82,7 +82,8 @@ impl Run<'_> {
         None
     }
 
-    /// Rebuilds fragments from the others of this region or, where too few are left, from another region or an old copy.
+    /// Rebuilds fragments from the blob's other fragments in this region. If too few are left,
+    /// rebuilds them from another region or from an old copy.
     async fn rebuild(
         &self,
         location: &BlobLocation,
@@ -185,7 +186,7 @@ pub(crate) async fn check_new(
     blobs.check_fragment(location, index, drive).await
 }
 
-/// The message for an operator if the read-back of a new fragment has failed.
+/// Converts the read-back of a new fragment to a result. The error is a message for an operator.
 pub(crate) fn read_back_result(
     check: FragmentCheck,
     drive: DriveId,

@@ -28,8 +28,8 @@ impl BlobChecks {
     /// Returns the scheme (layout and pool of drives) that the blob should move to next, if any.
     /// Giving every owner enough redundancy comes before matching a storage class.
     fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
-        // The owner that a check recorded may have been deleted since, or have got another key or
-        // policy. So use the blob's current owners instead, if all of them are known.
+        // The owner that a check recorded may since have been deleted, or its key or policy may
+        // have changed. So use the blob's current owners instead, if all of them are known.
         let named = self.checks.iter().flat_map(|check| {
             match check.is_underprotected && !owners.is_truncated {
                 true => owners.known.as_slice(),
@@ -77,8 +77,8 @@ impl Reencoder {
         Ok(Progress::Busy)
     }
 
-    /// Plans the moves of this step. Checks that need none go into `settle`, and those beyond the
-    /// step's limits stay due.
+    /// Plans the moves of this step. Checks that need no move are added to `settle`. Checks beyond
+    /// the step's limits stay due.
     async fn plan_moves(
         &self,
         due: Vec<LayoutCheck>,
@@ -136,7 +136,7 @@ impl Reencoder {
             .await
     }
 
-    /// Counts an outcome, and returns why the blob must be tried again, if it must.
+    /// Adds an outcome to the statistics. Returns the reason if the blob must be tried again.
     fn failure(
         &self,
         blob: &BlobChecks,
@@ -161,7 +161,7 @@ impl Reencoder {
     }
 }
 
-/// The check's number, and a delay that doubles with each attempt.
+/// Returns the check's number, and a retry delay in milliseconds that doubles with each attempt.
 fn postponed(check: &LayoutCheck) -> (u64, u64) {
     let delay = RETRY.pause(check.attempts.saturating_add(1));
     (check.number, delay.as_millis() as u64)

@@ -67,8 +67,9 @@ impl Move<'_> {
         self.rewrite(placed, spec, &drives).await
     }
 
-    /// Verifies the new generation. If that fails it is deleted at once, so that retries don't fill the drives. That is
-    /// safe because only this attempt could switch to it.
+    /// Verifies the new generation. If the verification fails, its fragments are deleted at once,
+    /// so that retries don't fill the drives. The delete is safe because only this attempt could
+    /// switch to that generation.
     async fn read_back(&self, receipt: &Receipt) -> Result<(), String> {
         let new = &BlobLocation {
             blob: receipt.blob,

@@ -5,9 +5,9 @@
 //!
 //! - **The layout must survive as many losses as any owner requires**, because any client that may
 //!   read an object can add an owner by copying it.
-//! - Among such layouts, that of the owner with the hottest storage class is chosen
-//!   (`holdfast_metadata::storage_class`). If several owners are equally hot, a job follows the
-//!   first that it encounters, and a layout check accepts the layout of any of them.
+//! - Among such layouts, that of the owner with the hottest (most frequently accessed) storage
+//!   class is chosen (`holdfast_metadata::storage_class`). If several owners are equally hot, a job
+//!   follows the first that it encounters, and a layout check accepts the layout of any of them.
 //! - If no hottest owner's layout has enough redundancy, the blob keeps its layout if that
 //!   suffices. Otherwise it gets the layout of the owner that requires the most.
 //! - Clients can trigger layout checks, so in a bucket with history or object lock only a job
@@ -171,7 +171,7 @@ struct OwnerRequirements {
 }
 
 impl OwnerRequirements {
-    /// Returns those schemes of the hottest owners that have enough redundancy for all owners.
+    /// Returns the hottest owners' schemes that have enough redundancy for all owners.
     fn of_hottest(&self) -> impl Iterator<Item = &Scheme> {
         let hottest = self.all.iter().filter(|requirement| requirement.is_hottest);
         hottest

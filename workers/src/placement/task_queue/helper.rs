@@ -33,8 +33,8 @@ pub struct MoveWorker {
     /// The other workers of this process, to check whether one of them holds the lease.
     local_workers: Option<WorkerTable>,
     last_task: Option<Instant>,
-    /// The pause before the next task. It keeps to the last task's *pace*, the share of the time
-    /// that may be spent working.
+    /// The pause before the next task. It follows from the last task's *pace*, the share of the
+    /// time that may be spent working.
     rest: Duration,
     fragments: u64,
     bytes: u64,

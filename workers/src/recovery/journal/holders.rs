@@ -34,9 +34,8 @@ pub(super) fn can_store_journal(drive: &Drive) -> bool {
 }
 
 /// Adds drives to `chosen` until there are `copies`, on as many nodes and zones as possible. Ties
-/// go to the `preferred` drives, and then to the lowest ids. A recovery needs every file, so
-/// keeping all files on the same drives means that fewer combinations of lost drives can prevent
-/// it.
+/// go to the `preferred` drives, and then to the lowest ids. A recovery needs every file. So if all
+/// files are on the same drives, fewer combinations of lost drives can prevent a recovery.
 pub(super) fn choose<'d>(
     mut chosen: Vec<&'d Drive>,
     candidates: &[&'d Drive],
@@ -80,8 +79,8 @@ pub(super) fn has_enough_copies(holders: &[&Drive], drives: &[Drive]) -> bool {
         && holders.len() >= needed(staying.len(), writable.len())
 }
 
-/// Writes each file to `copies` drives, or to fewer if that [`has_enough_copies`]. The maintenance worker
-/// adds missing copies later.
+/// Writes each file to `copies` drives, or to fewer drives if they satisfy [`has_enough_copies`].
+/// The maintenance worker adds missing copies later.
 pub(super) struct Holders {
     region: JournalDrives,
     pub(super) copies: usize,

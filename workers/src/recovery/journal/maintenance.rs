@@ -55,7 +55,7 @@ pub struct JournalMaintenance {
     /// Whether the drives changed before this round. The writer may still store a segment on the
     /// former drives without this round seeing it, so another round follows soon.
     follows_change: bool,
-    /// Runs up to here are not read again: their files are too large to merge.
+    /// Runs up to this segment are not read again, because their files are too large to merge.
     merged_up_to: Option<SegmentId>,
 }
 
@@ -124,7 +124,7 @@ impl JournalMaintenance {
             .collect();
         let mut survey = Survey::take(&*self.region.files, readable).await;
         // Check for a rollback of the database before deleting anything. The files with the changes
-        // that it lost would look like an obsolete side branch.
+        // that the database lost would look like an obsolete side branch.
         let is_current = matches!(self.region.is_database_current().await, Ok(true));
         let points = match is_current {
             true => self.region.sync_restore_points(&survey).await?,
@@ -242,7 +242,7 @@ impl JournalMaintenance {
             .collect()
     }
 
-    /// Tasks for the files that lack a copy, and for the next ones to verify.
+    /// Returns the tasks for the files that lack a copy, and for the next files to verify.
     fn plan_copies(&mut self, chain: &[FileName], copies: usize) -> Vec<Task> {
         let Round { drives, survey, .. } = &self.round;
         let mut candidates: Vec<&Drive> =

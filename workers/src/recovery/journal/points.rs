@@ -45,9 +45,9 @@ impl JournalDrives {
     }
 
     /// Prepares for this process to write journal segments. Checks that the database has not been
-    /// rolled back, and records its open restore points on the drives. Without those records, a
-    /// recovery would prefer the newer segments of a database that has lost rows to the older,
-    /// complete state.
+    /// rolled back, and records its open restore points on the drives. Without these records, a
+    /// recovery would choose the newer segments of a database that has lost rows instead of the
+    /// older, complete state.
     pub(super) async fn prepare_to_write(&self) -> Result<(), JournalError> {
         if !self.is_database_current().await? {
             return Err(io::Error::other("the drives are not assigned to this database").into());

@@ -52,7 +52,8 @@ pub struct JournalWriter {
     is_new: bool,
     /// Whether this writer runs in a gateway.
     is_standby: bool,
-    /// The stamp of the last segment that this process confirmed, while the chain is current and ends with it.
+    /// The stamp of the last segment that this process confirmed. It is set only while the chain is
+    /// current and ends with that segment.
     own_stamp: Option<u64>,
     walk_rows: usize,
     /// Number of attempts since the last confirmed segment.
@@ -115,7 +116,7 @@ impl JournalWriter {
         if drives.is_empty() {
             return Ok(Progress::Idle);
         }
-        // A walk must not use up the reserves of full drives.
+        // A walk must not use up the reserves (the space kept free) of full drives.
         let has_space = self.holders.have_free_space(&drives);
         let journal = self.region.journal().await?;
         let current = journal.as_ref().filter(|it| it.is_current);
@@ -252,8 +253,8 @@ impl JournalWriter {
     }
 
     /// Awaits a database commit. Commits hang when PostgreSQL's standbys are lost, and its leader
-    /// may fail next. So if this one hangs, the latest changes are stored on the drives anyway, as
-    /// a segment that is never confirmed.
+    /// may fail next. So if the commit hangs, the latest changes are stored on the drives anyway,
+    /// as a segment that is never confirmed.
     async fn await_commit<T>(
         &mut self,
         commit: impl Future<Output = Result<T, JournalError>>,

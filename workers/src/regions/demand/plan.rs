@@ -1,8 +1,11 @@
 //! Decides which of a region's cached copies to evict for which new blobs. Does no I/O.
 //!
-//! A blob evicts only copies that were not read at all since its own first counted read. Plain LRU
-//! would evict every copy just before its next read when clients cycle through more data than the
-//! budget.
+//! A blob is cached after a number of reads from another region. It evicts only copies that have
+//! not been read since the first of those reads. Plain LRU would evict every copy just before its
+//! next read when clients cycle through more data than the budget.
+//!
+//! The eviction candidates are one page of the coldest copies. A candidate whose last pin was
+//! released has the sentinel read time `RELEASED_MS`, and is evicted regardless of the budget.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +25,7 @@ pub(super) struct Space {
 
 impl Space {
     /// Returns whether all blobs fit without eviction. Blobs larger than the entire budget are
-    /// never copied.
+    /// ignored, because they are never copied.
     pub(super) fn holds_all(self, wanted: &[WantedBlob]) -> bool {
         let lens = wanted.iter().map(|it| it.len);
         self.holds(lens.filter(|len| *len <= self.budget_bytes).sum())
@@ -47,16 +50,17 @@ impl Space {
     }
 }
 
-/// A blob that was read often enough.
+/// A blob that was read often enough to be cached, or that is pinned.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WantedBlob {
     pub(super) blob: BlobId,
     pub(super) len: u64,
-    /// Time of the first counted read.
+    /// Time of the first of the reads that qualified the blob. It is `u64::MAX` for a pinned blob,
+    /// which may evict any candidate.
     pub(super) first_ms: u64,
 }
 
-/// A copy that may be dropped.
+/// A cached copy that may be evicted.
 #[derive(Debug)]
 pub(super) struct Victim {
     pub(super) len: u64,
@@ -69,7 +73,7 @@ pub(super) struct Victim {
 pub(super) struct Evictable {
     /// Eviction candidates, coldest first.
     pub(super) victims: Vec<Victim>,
-    /// Whether more copies exist beyond this page.
+    /// Whether the cache has more copies than the page from which `victims` were taken.
     pub(super) is_partial: bool,
 }
 
