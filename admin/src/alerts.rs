@@ -78,7 +78,8 @@ impl Alerts {
             .get_or_init(|| Source::Worker(Arc::clone(admin)));
     }
 
-    /// Reports the findings that need no worker, unless a worker is watched already.
+    /// Reports the findings that a gateway can compute without a worker. Does nothing if
+    /// `watch_worker` was called first.
     pub fn watch_gateway(&self, front: &Arc<GatewayFront>) {
         self.source
             .get_or_init(|| Source::Gateway(Arc::clone(front)));

@@ -39,7 +39,7 @@ pub struct Catalog {
     pub audit: AuditLog,
     /// The latest failure of this process to get an SSE-KMS key.
     pub kms_failure: RecentFailure,
-    /// The OpenID Connect providers as this process sees them.
+    /// This process's cache of the OpenID Connect providers.
     pub issuers: Arc<Issuers>,
     /// The source of the current time.
     pub clock: Arc<dyn Clock>,

@@ -1,4 +1,5 @@
-//! `holdfast admin usage`: who uses the space and causes the traffic, and which folders are cold.
+//! `holdfast admin usage`: who uses the space and causes the traffic, and when each folder was last
+//! read.
 
 mod print;
 
@@ -51,7 +52,7 @@ pub struct UsageArgs {
     s3: Option<String>,
 }
 
-/// The listener that is queried.
+/// The API from which usage is fetched.
 enum Source {
     Admin(Admin),
     S3(Client),
@@ -114,7 +115,8 @@ impl UsageArgs {
         }
     }
 
-    /// Merges the pages up to the limit on folders. Beyond it, `next` is the last folder.
+    /// Fetches and merges the pages, up to `MAX_FOLDERS` folders. If there are more, `next` in the
+    /// result names the last folder that is included.
     async fn all_folders(&self, source: &Source, bucket: &str) -> anyhow::Result<FolderPage> {
         let (mut all, mut after) = (BTreeMap::<String, FolderUsage>::new(), None);
         loop {

@@ -19,9 +19,9 @@ pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bo
         || current.iter().any(|new| hides(new, old))
 }
 
-/// Returns whether `old` is about blobs at risk, and the background count of those can't confirm
-/// that it has ended. That is so if the count is missing, outdated or partial, or still shows such
-/// blobs in the finding's region.
+/// Returns whether `old` is about blobs with missing fragments, and the background count of such
+/// blobs can't confirm that `old` has ended. The count is inconclusive if it is missing, outdated
+/// or partial, or if it still shows such blobs in the finding's region.
 fn is_count_inconclusive(old: &Finding, facts: &Facts) -> bool {
     let background = facts.background.as_ref().filter(|it| !it.is_risk_outdated);
     let mut counts = background

@@ -43,8 +43,8 @@ struct Alert {
     witnesses: BTreeSet<String>,
     /// The highest level that the webhook has accepted.
     sent: Option<Level>,
-    /// Whether a witness saw the finding end. Otherwise the witnesses may merely have stopped
-    /// running.
+    /// Whether a witness saw the finding end. If not, an alert without witnesses has an unknown
+    /// state, because its witnesses may merely have stopped running.
     has_ended: bool,
 }
 

@@ -45,8 +45,8 @@ const EXPIRY_ROUNDS: u32 = 10 * ROUNDS_PER_DELAY;
 /// Lower bound of that expiry. If the alert delay is set very short, so are the rounds, and a
 /// restart or a slow post would be mistaken for a stopped process.
 const MIN_EXPIRY: Duration = Duration::from_secs(60);
-/// How long a process keeps the exclusive right to post after claiming it. It is longer than a post
-/// takes.
+/// How long a process keeps the exclusive right to post after claiming it. This is longer than a
+/// post takes.
 const CLAIM_MS: u64 = 60_000;
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(300);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,5 +1,5 @@
-//! A bucket's CORS rules, default encryption, tags, events and website. The S3 operations make the
-//! changes, so their checks apply.
+//! Handlers for a bucket's CORS rules, default encryption, tags, events and website. They call the
+//! S3 operations, so the same validation applies as over S3.
 
 use std::sync::Arc;
 
@@ -113,7 +113,8 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketConfiguration>) 
             configuration,
             skip_destination_validation: false,
         };
-        // Events reveal keys, so the rules are checked against their author's rights, and store it.
+        // Events reveal object keys. So the rules are checked against their author's rights, and
+        // the author is stored with them.
         let author = match caller.identity.is_cluster_root() {
             true => Arc::clone(&caller.identity),
             false => acting_identity(catalog, caller, &found).await?,

@@ -1,4 +1,5 @@
-//! A bucket's versioning, object lock and lifecycle rules. The S3 operations make the changes, so their checks apply.
+//! Handlers for a bucket's versioning, object lock and lifecycle rules. They call the S3
+//! operations, so the same validation applies as over S3.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Findings about stored access policies with parts that can never match, or that a proxy can defeat.
+//! Findings about stored access policies. A policy may have parts that can never match, or may test
+//! the client's address although no trusted proxy is configured.
 //!
 //! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
 //! the next step. The check reads every stored policy, so its result is cached.

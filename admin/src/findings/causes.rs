@@ -87,7 +87,7 @@ pub(crate) fn group_by_cause(facts: &Facts, findings: Vec<Finding>) -> Vec<Findi
 }
 
 /// Returns whether `entry` joins `group`. A symptom joins if any member explains it. Any other
-/// finding must be explained by the group's first member, its cause. Otherwise a chain of
+/// finding must be explained by the group's first member, which is the cause. Otherwise a chain of
 /// explanations could put unrelated faults into one group.
 fn belongs_to(entry: &Entry, group: &[Entry]) -> bool {
     let is_symptom = (CauseKind::DatabaseSymptom..=CauseKind::Background).contains(&entry.kind);

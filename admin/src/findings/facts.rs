@@ -116,7 +116,7 @@ pub(crate) struct MetadataFacts {
     pub(crate) draining: BTreeSet<DriveId>,
     /// The draining drives that no longer hold fragments.
     pub(crate) drained: BTreeSet<DriveId>,
-    /// See [`Facts::without_replaced_drives`].
+    /// Offline drives whose data was rebuilt elsewhere. See [`Facts::without_replaced_drives`].
     pub(crate) replaced: Vec<Drive>,
     /// The newest complete backup.
     pub(crate) last_backup: Option<Backup>,
@@ -131,7 +131,7 @@ pub(crate) struct MetadataFacts {
 /// Facts from the background work of this region.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Background {
-    /// The result of the last census, which counts the blobs at risk.
+    /// The result of the last census, the background count of blobs that lack fragments.
     pub(crate) risk: Option<Risk>,
     /// Whether a drive has failed or restarted since that census.
     pub(crate) is_risk_outdated: bool,
@@ -144,7 +144,8 @@ pub(crate) struct Background {
     pub(crate) zone_gone_seconds: u64,
     /// Number of missing fragments that repair can't rebuild now.
     pub(crate) blocked_fragments: u64,
-    /// Drives whose folders the last inventory could not check.
+    /// Drives whose folders the last inventory (the comparison of the metadata with the drives'
+    /// files) could not check.
     pub(crate) unchecked_drives: BTreeSet<DriveId>,
     pub(crate) wrong_parity: u64,
     pub(crate) damaged_writes: u64,
@@ -153,7 +154,7 @@ pub(crate) struct Background {
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
-    /// The fullest first.
+    /// The usage of each quota, the fullest first.
     pub(crate) quotas: Vec<QuotaLevel>,
     pub(crate) access_policies: PolicyFacts,
     /// The findings that `holdfast server` produced at startup.

@@ -16,7 +16,8 @@ use crate::settings::master_keys::secrets;
 use crate::state::Admin;
 use crate::status::sampled::QUERY_TIMEOUT;
 
-/// Bounds the metric series, because users create buckets.
+/// Maximum number of quotas that are read. It limits the number of metric series, because users can
+/// create any number of buckets.
 const MAX_QUOTA_LEVELS: usize = 1000;
 
 impl Admin {

@@ -32,8 +32,8 @@ const CUT_LATE_MS: u64 = 60_000;
 
 const COPY_LATE_MS: u64 = 3_600_000;
 
-/// Maximum number of buckets checked for pending copies, at one query each. `NEWEST_SNAPSHOTS`
-/// limits the snapshots per bucket.
+/// Maximum number of buckets checked for pending copies, at one query each. In each bucket, only
+/// the newest `NEWEST_SNAPSHOTS` snapshots are checked.
 const MAX_BUCKETS: usize = 1000;
 const NEWEST_SNAPSHOTS: usize = 100;
 
@@ -49,8 +49,8 @@ pub(crate) struct HistoryFacts {
 }
 
 impl HistoryFacts {
-    /// Returns the total of the versions that only history holds, or `None` if no bucket has
-    /// history.
+    /// Returns the count and size of the object versions that exist only in history, or `None` if
+    /// no bucket has history.
     pub(crate) fn kept(&self) -> Option<KeptVersions> {
         self.histories
             .iter()

@@ -19,7 +19,7 @@ use super::facts::Facts;
 use super::minio_volume;
 use crate::links::views::{import_view, missing_worker, route_view};
 
-/// The replication objective of rules without `ReplicationTime`.
+/// Maximum replication lag for rules without `ReplicationTime`.
 const DEFAULT_OBJECTIVE_SECONDS: u64 = 15 * 60;
 
 #[derive(Debug, Clone, Default)]

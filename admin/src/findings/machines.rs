@@ -1,4 +1,6 @@
-//! Decides on which machine a process or a database server runs. A machine with a storage node has that node's name.
+//! Decides on which machine a process or a database server runs. A machine with a storage node has
+//! that node's name. A *row* is a process's heartbeat record in the metadata, of which it has one
+//! per role.
 
 use holdfast_metadata::ServerProbe;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};

@@ -1,5 +1,6 @@
 //! Findings about imports from a *volume*: the data folders of a stopped MinIO. They report that
-//! MinIO has run there again, that its files are missing, or that a copy does not fit beside them.
+//! MinIO has run there again, that MinIO's files are missing, or that the drives lack space for a
+//! copy in addition to those files.
 //!
 //! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
 //! the next step. A *release* deletes MinIO's files once their objects are copied.
@@ -28,7 +29,7 @@ pub(super) struct VolumeImport {
     /// Later activity shows that MinIO has run since.
     activity: String,
     /// The same fingerprint, taken when MinIO's users were last compared with this store's. It is
-    /// set only for the volume on whose folders `holdfast server` runs.
+    /// set only if `holdfast server` itself runs in this volume's folders.
     users_activity: Option<String>,
 }
 

@@ -10,7 +10,7 @@ use super::facts::Facts;
 
 /// The alert rule `QuotaNearlyFull` has the same threshold.
 const NEARLY_FULL_PERCENT: u128 = 90;
-/// Only the fullest limits get a finding.
+/// Maximum number of findings. The fullest quotas are reported.
 const MAX_FINDINGS: usize = 10;
 
 pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {

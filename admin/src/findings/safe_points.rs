@@ -2,8 +2,9 @@
 //! interrupted.
 //!
 //! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
-//! the next step. A *safe point* is the newest automatic snapshot of a bucket of which a region has
-//! every object. After the loss of another region, the bucket can return to it.
+//! the next step. A *safe point* is a bucket's newest automatic snapshot whose objects are all
+//! stored in a given region. If another region is lost, the bucket can be restored to that
+//! snapshot.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ use holdfast_types::Region;
 use super::facts::Facts;
 use super::history::buckets;
 
-/// Age at which a safe point is late. The replication backlog's finding explains most late points.
+/// Age at which a safe point is late. Most late points are caused by a replication backlog, which
+/// has its own finding.
 const LATE_AFTER_MS: u64 = 3_600_000;
 
 /// The ages of the safe points, and the points that need attention.

@@ -363,8 +363,8 @@ fn repair_start_note(facts: &Facts, drives: &[&Drive], is_zone: bool) -> String 
     }
 }
 
-/// Reports the policies that can't accept writes. Those that fail because of an offline region are
-/// in that region's finding.
+/// Reports the storage policies that can't accept writes. A policy that is blocked by an offline
+/// region is left out, because that region's finding names it.
 fn writes(facts: &Facts) -> Option<Finding> {
     if facts.is_offline(&facts.region) {
         return None;

@@ -22,8 +22,8 @@ const RESOURCE: &str = "*";
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) identity: Arc<Identity>,
-    /// The origin of the request, or `None` if unknown. A Deny with a condition on the origin then
-    /// applies, and such an Allow does not.
+    /// The client's address and transport, or `None` if unknown. If it is `None`, a Deny with a
+    /// condition on either applies, and an Allow with such a condition does not.
     pub(crate) origin: Option<Origin>,
     pub(crate) now_ms: u64,
     /// The region that clients know the store by.

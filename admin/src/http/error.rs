@@ -59,8 +59,8 @@ impl AdminError {
         }
     }
 
-    /// Adds to a 503 that the request may have taken effect. For requests that may have committed a
-    /// change.
+    /// Appends to the message of a 503 that the request may have taken effect. Use it for requests
+    /// that may have committed a change.
     pub(crate) fn with_uncertain_outcome(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE
             && !self.message.contains(MAY_HAVE_TAKEN_EFFECT)

@@ -234,8 +234,8 @@ impl GatewayFront {
     ///
     /// There are three exceptions:
     ///
-    /// - Only the worker that started a verification knows of it, so the workers are tried until
-    ///   one does.
+    /// - Only the worker that started a verification has its state, so the workers are tried until
+    ///   that one is found.
     /// - An order to run a background task goes to all workers, because any of them may hold the
     ///   lease.
     /// - Requests about webhooks and repair go to the holder of the corresponding lease.

@@ -1,4 +1,5 @@
-//! Ensures that no response names an object key of a bucket that the caller is denied listing.
+//! Keeps object keys out of responses, if a policy denies the caller `s3:ListBucket` on their
+//! bucket.
 //!
 //! A request for a list of one bucket's keys is refused, because its cursors contain keys too.
 //! Other reports keep their rows and counts, and hide the names.
@@ -66,8 +67,9 @@ impl Caller {
         }
     }
 
-    /// Evaluates `action` for any prefix. `bucket` is `None` if it has been deleted, and the
-    /// caller's own Deny statements then still apply.
+    /// Evaluates `action` with an unknown prefix, so that the decision holds for every prefix.
+    /// `bucket` is `None` if it has been deleted, and the caller's own Deny statements then still
+    /// apply.
     fn decide_listing<T>(
         &self,
         action: &str,

@@ -4,9 +4,9 @@
 //! this process is healthy and ready, but not why.
 //!
 //! The reasons and the metrics name drives and folders, so they are limited to the same machine and
-//! to signed requests. The metrics are also open to clients that have the token or connect from a
-//! network that the operator named. Such a network also gets the findings, which the metrics
-//! include anyway.
+//! to signed requests. The metrics are also open to clients that have the metrics token or connect
+//! from a network that the operator listed. Clients in such a network also get the findings (the
+//! problems that `holdfast admin status` reports), which the metrics include anyway.
 
 use std::io;
 use std::net::IpAddr;

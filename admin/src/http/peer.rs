@@ -23,7 +23,8 @@ pub(crate) enum ForwardError {
     Sent(String),
 }
 
-/// Sends a request over `peer_wire`, or without it over an ordinary client connection.
+/// Sends a request to `address`. `peer_wire` is the TLS configuration between the cluster's own
+/// processes. Without it, the request uses ordinary HTTP or HTTPS.
 pub(crate) async fn send_over(
     peer_wire: Option<Wire>,
     address: &str,

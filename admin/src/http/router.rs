@@ -91,8 +91,8 @@ const fn count<T>(mut topics: &[&[T]]) -> usize {
     total
 }
 
-/// Builds the axum router. Without `admin` it has only the routes of the catalog. Any other path or
-/// method gets a 404.
+/// Builds the axum router. Without `admin`, it has only the routes that need nothing but the
+/// metadata. Any other path or method gets a 404.
 ///
 /// # Panics
 /// If two routes match the same requests.

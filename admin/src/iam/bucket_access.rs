@@ -89,7 +89,8 @@ async fn change(
     )))
 }
 
-/// Checks a valid policy as PutBucketPolicy does, and returns its warnings.
+/// Applies the further checks of PutBucketPolicy to a policy that is known to parse, and returns
+/// its warnings.
 async fn check(
     catalog: &Catalog,
     caller: &Caller,
@@ -157,8 +158,8 @@ fn edited_policy(
     Ok(new)
 }
 
-/// Returns the public access block after the change. Publishing lifts the block on public policies,
-/// and unpublishing the last public statement restores it.
+/// Returns the public access block after the change. Publishing lifts the block on public policies.
+/// Unpublishing the last prefix restores it, unless another statement is public.
 fn block_after(
     bucket: &BucketContext,
     old: &Parts,

@@ -1,4 +1,5 @@
-//! Changes accounts, users, groups, roles, providers, policies and keys: one route whose body names the change.
+//! The handler that changes accounts, users, groups, roles, providers, policies and keys. All
+//! changes share one route, and the request's body names the change.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::iam::changes::{HolderName, IamChangedView, IamRequest, ImportedKey};

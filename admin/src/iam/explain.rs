@@ -125,8 +125,8 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
     }
     if found.is_none() && may_be("role") {
         found = match session.role_identity(name).await {
-            // The name was not given as a role. A caller who may not read roles should get "not
-            // found" for a mistyped name, and not "access denied".
+            // The name had no `role:` prefix, so it may just be mistyped. A caller who may not read
+            // roles should then get "not found" instead of "access denied".
             Err(IamError::AccessDenied(_)) if kind.is_none() => None,
             role => optional(role)?,
         };

@@ -128,7 +128,8 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
     }
 }
 
-/// Refuses a limited key that could read a metadata backup, which contains the secrets of all keys.
+/// Refuses a new key whose policy would let it read a metadata backup, which contains the secrets
+/// of all keys.
 async fn refuse_backup_readers(catalog: &Catalog, policy: &KeyPolicy) -> Result<(), AdminError> {
     for backup in catalog.metadata.backups().await? {
         let object = backup.place.strip_prefix("s3://").unwrap_or_default();

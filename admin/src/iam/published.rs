@@ -22,8 +22,9 @@ pub(super) struct Parts {
     pub(super) prefixes: BTreeSet<String>,
     /// The document with the other statements, as a list; `None` if there are none.
     pub(super) rest: Option<Value>,
-    /// Whether the original document has invisible characters that are not escaped. If it has none,
-    /// any that it wrote as escapes are escaped again when it is written back.
+    /// Whether the original document has unescaped invisible characters. If it has none, all
+    /// invisible characters are escaped when the document is written back, so that its escapes are
+    /// preserved.
     pub(super) has_invisible_chars: bool,
 }
 

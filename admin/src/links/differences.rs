@@ -93,8 +93,8 @@ async fn list(catalog: &Catalog, call: &Call<api::ListLinkDifferences>) -> Reply
     call.caller()?
         .authorize_listing(&catalog.metadata, &call.params.name, &[], &[])
         .await?;
-    // The differences can name keys that only the destination has. So the caller must not be denied
-    // listing a destination in this store either.
+    // The differences can name keys that only the destination has. So if a destination is a bucket
+    // of this store, the caller must not be denied listing it either.
     let mut filter = call.caller()?.key_filter(&catalog.metadata);
     for side in &sides {
         if let Some(name) = &side.destination

@@ -44,8 +44,8 @@ pub(super) async fn plan(
 /// Refuses a step that depends on an unavailable region.
 ///
 /// Copying into a region that the operator has declared down is refused, because copies there don't
-/// count. Finishing the import or deleting the source's files is refused while a region is offline
-/// and not declared down, because that region may have the only copies.
+/// count as redundancy. Finishing the import or deleting the source's files is refused while a
+/// region is offline and not declared down, because that region may have the only copies.
 async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply<()> {
     let down = admin.metadata.regions_down().await?;
     let is_down = |region: &Region| down.iter().any(|(name, _)| name == region);

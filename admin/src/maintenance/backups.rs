@@ -2,9 +2,11 @@
 //! takes the backups; this module parses the requests and builds the responses.
 //!
 //! A *restore point* is a state of the metadata from before the database lost rows. The journal on
-//! the drives keeps it, so that it can be recovered. *Forgetting* a backup removes its record, so
-//! that the deleted data that it refers to is no longer kept. After a restore, no data is deleted
-//! until the operator has compared the metadata with the drives and *confirmed* it.
+//! the drives keeps it, so that it can be recovered.
+//!
+//! Deleted objects keep their data while a backup refers to them. *Forgetting* the backup removes
+//! its record, so that this data can be freed. After a restore, no data is deleted until the
+//! operator has compared the metadata with the drives and *confirmed* the restore.
 
 mod bucket;
 mod file;

@@ -1,6 +1,7 @@
 //! Handlers that show whether the server's clock is trusted, and confirm it.
 //!
-//! Nothing is deleted by time while the clock is not trusted, as after a jump.
+//! While the clock is not trusted, for example after it has jumped, nothing is deleted because of
+//! its age or expiry.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::maintenance::clock::ClockView;

@@ -126,8 +126,8 @@ impl Maintenance {
         self.workers.list().into_iter().map(worker_view).collect()
     }
 
-    /// Sends a command to all workers with one name. Pace and pause settings persist across
-    /// restarts.
+    /// Sends a command to all workers with the name `worker`. Pace and pause settings persist
+    /// across restarts.
     pub(crate) async fn order(
         &self,
         worker: &str,

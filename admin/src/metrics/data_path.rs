@@ -50,7 +50,7 @@ const ACTIVITY: [Row<Counters>; 8] = [
     ),
 ];
 
-/// Each row reads from the used bytes and the limit of one kind of request.
+/// The input of each row is the used bytes and the limit of one kind of request.
 const MEMORY: [Row<(u64, u64)>; 2] = [
     gauge(
         "holdfast_memory_used_bytes",

@@ -117,7 +117,7 @@ const ACTIVITY: [Row<DriveStats>; 17] = [
     ),
 ];
 
-/// Each row reads from a drive's scrub progress and the current time.
+/// The input of each row is a drive's scrub progress and the current time.
 const SCRUBS: [Row<(ScrubProgress, u64)>; 2] = [
     gauge(
         "holdfast_drive_oldest_unverified_seconds",

@@ -24,7 +24,7 @@ const ACTIONS: [(LifecycleOutcome, &str); 8] = [
     (LifecycleOutcome::Nothing, "none"),
 ];
 
-/// Each row reads from the lifecycle report and the current time.
+/// The input of each row is the lifecycle report and the current time.
 const BACKLOG: [Row<(LifecycleReport, u64)>; 4] = [
     gauge(
         "holdfast_lifecycle_overdue",

@@ -13,7 +13,7 @@ use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
 use super::page::{Page, Row, gauge, gauge_if_known, seconds_since};
 use crate::state::Admin;
 
-/// Each row reads from the journal's status and the current time.
+/// The input of each row is the journal's status and the current time.
 const JOURNAL: [Row<(JournalStatus, u64)>; 8] = [
     gauge(
         "holdfast_journal_holders",

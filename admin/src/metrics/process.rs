@@ -19,8 +19,8 @@ const INFO: [Row<()>; 1] = [gauge(
     |()| 1,
 )];
 
-/// Each row reads from the time at which the process began to serve. The names are those that
-/// Prometheus's own client libraries use.
+/// The input of the table is the time at which the process began to serve, which only the first row
+/// uses. The names are those that Prometheus's own client libraries use.
 const PROCESS: [Row<SystemTime>; 4] = [
     gauge_if_known(
         "process_start_time_seconds",

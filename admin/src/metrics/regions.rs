@@ -1,8 +1,8 @@
 //! Metrics on regions: their replication backlog, safe points and caches.
 //!
-//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
-//! The *spool* is a node's cache of blocks that were just read from another region. A *copy on
-//! demand* is a region's cached copy of an object that is often read there.
+//! A *safe point* is a bucket's newest automatic snapshot whose objects are all stored in a given
+//! region. The *spool* is a node's cache of blocks that were just read from another region. A *copy
+//! on demand* is a region's cached copy of an object that is often read there.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,7 +18,8 @@ use super::page::{Page, Row, counter, gauge, label, seconds_since};
 use crate::findings::safe_points::SafePointFacts;
 use crate::state::Admin;
 
-/// Each row reads from a region's backlog for one bucket, and the time of the count.
+/// The input of each row is a region's backlog for one bucket, and the time at which it was
+/// counted.
 const LAG: [Row<(Lag, u64)>; 5] = [
     gauge(
         "holdfast_replication_missing_blobs",

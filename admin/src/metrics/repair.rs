@@ -26,7 +26,7 @@ const RISK: [Row<Risk>; 3] = [
     ),
 ];
 
-/// Each row reads from the pending repairs and the current time.
+/// The input of each row is the pending repairs and the current time.
 const OWED: [Row<(RepairBacklog, u64)>; 4] = [
     gauge(
         "holdfast_repair_owed_blobs",

@@ -24,11 +24,12 @@ pub struct Sources {
     pub spread: SpreadHandle,
     /// The progress of the current re-encode.
     pub reencode: ReencodeHandle,
-    /// The result of the last complete inventory, which compares placements and drives.
+    /// The result of the last complete inventory, which compares the metadata with the files on the
+    /// drives.
     pub inventory: watch::Receiver<InventoryReport>,
     /// The completed lifecycle actions and their backlog.
     pub lifecycle: watch::Receiver<LifecycleReport>,
-    /// The results of read-back sampling.
+    /// The results of reading a sample of the writes back as a check.
     pub samples: watch::Receiver<SampleReport>,
     /// The results of parity checks.
     pub parity: watch::Receiver<ParityReport>,

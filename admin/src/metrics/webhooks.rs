@@ -7,7 +7,7 @@ use holdfast_workers::WebhookStatus;
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
 use crate::state::Admin;
 
-/// Each row reads from a webhook's status and the current time.
+/// The input of each row is a webhook's status and the current time.
 const WEBHOOKS: [Row<(WebhookStatus, u64)>; 10] = [
     counter(
         "holdfast_webhook_sent_total",

@@ -3,7 +3,8 @@
 //!
 //! A [`Lag`] is the backlog of one bucket in one region. *Backfill* copies existing objects to a
 //! region that a policy or rule has added. The bucket is *unsearched* until it has been scanned for
-//! them. A version is *lost* if its only copy was in a region that the operator has given up.
+//! such objects. A version is *lost* if its only copy was in a region that the operator has
+//! *forgotten* (given up for good).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,7 +148,7 @@ pub(super) async fn lost(admin: &Admin, call: &Call<api::ListLostVersions>) -> R
     .await
 }
 
-/// Replaces each lost object with the newest surviving object of its key:
+/// Replaces each lost object with the newest surviving version of its key:
 /// `?bucket=NAME&after=CURSOR`.
 pub(super) async fn restore(
     admin: &Admin,

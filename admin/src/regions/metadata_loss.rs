@@ -1,7 +1,7 @@
 //! Computes how the loss of a drive, node, zone or region would affect the metadata database,
-//! without which no object can be read. Every report on a possible loss begins with this. The
-//! *journal* is a continuous backup of the metadata on the drives. The database can be rebuilt from
-//! it.
+//! without which no object can be read. Every report on a possible loss shows this result first.
+//! The *journal* is a continuous backup of the metadata on the drives, from which the database can
+//! be rebuilt.
 //!
 //! Only `[metadata] servers` gives the location of a database server, and only by region.
 //! Everything else is reported as unknown.
@@ -24,7 +24,8 @@ use crate::status::sampled::QUERY_TIMEOUT;
 /// journal is 0 s behind, but the loss may happen under load.
 const JOURNAL_WINDOW_SECONDS: u64 = 10;
 
-/// The region in `[metadata] servers` of a managed database that fails over between regions.
+/// The region name that the setting `[metadata] servers` uses for a managed database that fails
+/// over between regions.
 pub(crate) const MANAGED_REGION: &str = "global";
 
 /// The current locations of the metadata and its journals.
@@ -35,7 +36,8 @@ pub(crate) struct MetadataCopies {
     here: Region,
     /// All regions of the store.
     regions: Vec<Region>,
-    /// The regions that are declared down. Copies there don't count.
+    /// The regions that the operator has declared down. Database servers and journals there are
+    /// ignored.
     down: Vec<Region>,
     /// The age in milliseconds of PostgreSQL's complete journal in each readable region.
     journals: Vec<(Region, u64)>,

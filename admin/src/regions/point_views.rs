@@ -1,8 +1,8 @@
 //! Builds the API views of safe points, and of the snapshots that were kept when a region was lost.
 //!
-//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
-//! When another region is given up as lost, the safe point is kept as a named snapshot, called a
-//! *loss point*.
+//! A *safe point* is a bucket's newest automatic snapshot whose objects are all stored in a given
+//! region. When another region is given up as lost, the safe point is kept as a named snapshot,
+//! called a *loss point*.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Handlers that make a named snapshot of a safe point, and recover objects from it after the loss
 //! of a region.
 //!
-//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
+//! A *safe point* is a bucket's newest automatic snapshot whose objects are all stored in a given
+//! region.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::regions::parse_region;

@@ -29,7 +29,8 @@ use zeroize::Zeroizing;
 pub struct Https {
     tls: Option<Tls>,
     file: PathBuf,
-    /// The process's peer identity. `None` in `serve`.
+    /// The certificate with which this process authenticates to the cluster's other processes.
+    /// `None` in `holdfast serve`.
     peers: Option<PeerIdentity>,
     save_lock: Arc<Mutex<()>>,
     failure: Arc<Mutex<Option<String>>>,
@@ -64,7 +65,8 @@ impl Https {
         data.join("https.pem")
     }
 
-    /// Also serves these pairs, for the host names that the configured pair lacks.
+    /// Adds further pairs of certificate and key, which are served for the host names that the
+    /// configured pair lacks.
     #[must_use]
     pub fn with_more(mut self, pairs: Vec<TlsFiles>) -> Self {
         self.tls = self.tls.map(|it| it.with_more(pairs));

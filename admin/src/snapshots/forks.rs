@@ -1,5 +1,6 @@
 //! Handlers that create, list, detach and delete forks. A *fork* is a writable bucket that starts
-//! as a past state of another bucket, its *base*. *Detaching* makes it independent of the base.
+//! as a past state of another bucket, its *base*. *Detaching* makes it independent of the base. A
+//! fork can keep or drop its base's *denies*: the policy statements that deny reading the base.
 //!
 //! Creating a fork needs all rights. Otherwise a user could fork any bucket under a name that the
 //! user's policies allow, and so read its objects.

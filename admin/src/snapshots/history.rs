@@ -75,7 +75,7 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHistory>) -> Reply<HistoryVi
     }
     settings.schedules.sort_by_key(|it| it.every_seconds);
     let current = catalog.metadata.history(&bucket).await?.settings;
-    // Check the drives only of newly added regions. A region that has lost drives since it was
+    // Check the drives of newly added regions only. A region that has lost drives since it was
     // added must not block unrelated changes.
     let mut added = regions(&settings);
     added.retain(|it| !regions(&current).contains(it));

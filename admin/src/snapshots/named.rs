@@ -1,8 +1,8 @@
 //! Handlers that take, list, lock, copy and delete snapshots.
 //!
-//! A snapshot's *cut* is the number of the consistent bucket state on which it is built.
-//! *Automatic* snapshots are those that the store takes itself, for the history window and for
-//! recovery after the loss of a region.
+//! A snapshot is built on a consistent state of its bucket, called a *cut*, whose number serves as
+//! the cursor of the list. *Automatic* snapshots are those that the store takes itself: for the
+//! window in which every past second can be read, and for recovery after the loss of a region.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::named::{

@@ -32,7 +32,7 @@ use crate::status::sampled::Sampled;
 const LONGEST_WINDOW: Duration = Duration::from_secs(60);
 const ROUNDS_PER_WINDOW: u32 = 12;
 const SHORTEST_ROUND: Duration = Duration::from_millis(250);
-/// A process that has run this long no longer reports the crashes before its start.
+/// After a process has run this long, it no longer reports its earlier crashes.
 const STABLE_AFTER: Duration = Duration::from_secs(600);
 
 /// The region and the report of each process, by its name.

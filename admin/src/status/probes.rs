@@ -86,7 +86,8 @@ pub(crate) fn metrics_response(page: String) -> FullResponse {
     mark_routine(response)
 }
 
-/// Keeps an answered probe out of the log. Refused probes are still logged.
+/// Marks the response to a successful probe so that it is not logged. Refused probes are still
+/// logged.
 pub(crate) fn mark_routine(mut response: FullResponse) -> FullResponse {
     response.extensions_mut().insert(Routine);
     response

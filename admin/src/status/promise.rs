@@ -6,8 +6,8 @@
 //! background count of blobs that lack fragments), SQLite's journal on the drives, and the secret
 //! shares of the keys.
 //!
-//! *Spares* are the number of further drives that can be lost. A [`Scheme`] is a layout together
-//! with the drives that it is placed on.
+//! *Spares* are the number of further drives that can be lost. A [`Scheme`] is a layout (the
+//! numbers of data and parity fragments) together with the drives that it is placed on.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ impl Admin {
             .await
     }
 
-    /// Returns the default promise as it will be after a dead drive's removal, which lets a stopped
-    /// journal continue.
+    /// Returns the default promise as it will be after a dead drive's removal. If that drive has
+    /// stopped the journal, its removal lets the journal continue.
     pub(crate) async fn promise_after_removal(&self) -> Option<ProtectionView> {
         let journal = self.metadata.journal_status().map(|it| JournalStatus {
             state: JournalState::Degraded,
@@ -173,7 +173,7 @@ const COUNTING: &str = "The stored objects are still being counted.";
 struct NewObjects {
     layout: Layout,
     spares: usize,
-    /// The size from which objects get this protection. Smaller objects get more fragments.
+    /// The object size from which this protection applies. Smaller objects get more fragments.
     from_bytes: Option<u64>,
 }
 

@@ -42,17 +42,18 @@ pub(crate) fn with_hold(mut readiness: Readiness, hold: Option<Hold>) -> Readine
 /// Computes readiness from the metadata's health and the drives' states, for objects of the default
 /// layout.
 ///
-/// Reads need `k` readable drives, because with fewer no object of this layout can be read. If this
-/// region has too few, the drives of other regions (`elsewhere`) count, because they have copies.
-/// With more than `m` drives offline, some objects can't be read. That is listed as a reason but is
-/// not a failure, because all other objects can be read.
+/// A layout has `k` data and `m` parity fragments. Reads need `k` readable drives, because with
+/// fewer no object of this layout can be read. If this region has too few, the drives of other
+/// regions (`elsewhere`) count, because they have copies. With more than `m` drives offline, some
+/// objects can't be read. That is listed in `reasons`, but the process stays ready, because all
+/// other objects can be read.
 ///
 /// Writes need drives on which the policies in use can be placed, free space for the metadata, and
-/// a metadata journal on enough drives to commit. A full disk stops no reads. Commits continue
-/// while a drive of the journal is being replaced, so that too is only a reason.
+/// a metadata journal on enough drives to commit. A full disk does not stop reads. Commits continue
+/// while a drive of the journal is being replaced, so that too is only listed in `reasons`.
 ///
-/// A process in a cluster that lacks master keys is not ready, because it can't read what the
-/// others can.
+/// A process in a cluster that lacks master keys is not ready, because it can't read objects that
+/// the other processes can.
 pub(crate) fn readiness(
     metadata: Result<(), String>,
     metadata_writes: Result<(), String>,

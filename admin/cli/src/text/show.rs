@@ -14,7 +14,7 @@ use holdfast_types::DriveClass;
 
 use crate::text::dates::{day, minute};
 
-/// Formats the drive losses that the store survives.
+/// Formats the lines that say how many drive losses the store survives.
 pub(crate) fn promise(view: Option<&ProtectionView>) -> String {
     let lines = view.into_iter().flat_map(ProtectionView::lines);
     lines.map(|line| line + "\n").collect()

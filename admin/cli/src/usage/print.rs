@@ -8,9 +8,9 @@ use crate::snapshots::text::printable;
 use crate::text::dates::{day, minute};
 use crate::text::show::{headed, number};
 
-/// A name in CSV, and a function that reads it.
+/// A column that identifies a row: its CSV heading, and a function that reads its value.
 type NameColumn = (&'static str, fn(&UsageRow) -> &str);
-/// A name in CSV, a heading in the table, and a function that reads the figure.
+/// A numeric column: its CSV heading, its table heading, and a function that reads its value.
 type FigureColumn = (&'static str, &'static str, fn(&Figures) -> u64);
 
 const ACCOUNT_ID: NameColumn = ("account_id", |it| &it.account_id);
@@ -100,7 +100,7 @@ pub(super) fn report_csv(report: &UsageReport) -> String {
     headings.join(",") + "\n" + &report.rows.iter().map(line).collect::<String>()
 }
 
-/// Formats the folders, the coldest first.
+/// Formats the folders, the least recently read first.
 pub(super) fn folders(mut folders: Vec<FolderUsage>) -> String {
     if folders.is_empty() {
         return "The bucket has no objects.\n".to_owned();

@@ -27,7 +27,8 @@ fn connection_failures(facts: &Facts) -> Vec<Finding> {
     let has_leader = (servers.iter()).any(|it| matches!(it.state, ServerState::Leader { .. }));
     let mut groups: Vec<(ConnectFailure, Vec<&ServerProbe>)> = Vec::new();
     for server in servers {
-        // Skip a standby that is not in the URL. It only has to reach the leader.
+        // Skip a standby that is not in Holdfast's metadata URL. Holdfast never uses it directly,
+        // so it only has to reach the leader.
         let Some(failure) = server.failure.filter(|_| server.is_in_url) else {
             continue;
         };

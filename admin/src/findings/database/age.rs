@@ -142,8 +142,8 @@ fn missing_standby(probe: &DatabaseProbe, leader: &str, slot: &ReplicationSlot) 
 }
 
 /// Reports a replication slot that retains too much log. Physical slots are skipped on a server
-/// that has Holdfast's monitor: Patroni manages them there and limits their log, and a full disk
-/// has its own finding.
+/// that runs Holdfast's database monitor, because Patroni manages such a server and limits the log
+/// that its slots retain. A full disk has its own finding.
 fn retained_log(leader: &ServerProbe, vitals: &Vitals, slot: &ReplicationSlot) -> Option<Finding> {
     let is_managed = leader.monitor_report.is_some() && slot.is_physical;
     let holder = Holder::Slot {

@@ -1,7 +1,8 @@
 //! Findings about the disks of the database machines.
 //!
-//! A machine's monitor reports low space to every server, so the report stays available if the
-//! machine's own PostgreSQL stops. See `packaging/database/holdfast_database/disk.py`.
+//! Each database machine runs a monitor script, which reports low space to every PostgreSQL server.
+//! So the report stays available if the machine's own PostgreSQL stops. See
+//! `packaging/database/holdfast_database/disk.py`.
 
 use std::collections::BTreeMap;
 

@@ -6,9 +6,10 @@
 //! refused so that the operator waits. If they would never be enough, waiting does not help, and
 //! the operator gets a warning instead.
 //!
-//! A stop is also refused if the machine's server can't be checked, as after a changed password.
-//! The monitor on each machine reports how many members of etcd work, but not which. So if one is
-//! down while all servers run, the stop of every database machine is refused.
+//! A stop is also refused if the machine's server can't be checked, for example after a password
+//! was changed. The monitor on each machine reports how many members of etcd work, but not which.
+//! So if an etcd member is down while all PostgreSQL servers run, the stop of every database
+//! machine is refused.
 
 use std::collections::BTreeSet;
 
@@ -170,9 +171,9 @@ impl Servers<'_> {
     }
 
     /// Returns whether `server` may confirm commits after the stop, according to the leader's
-    /// `synchronous_standby_names`. It gets the benefit of the doubt in two cases. If the leader
-    /// stops too, the new leader's setting is unknown. If the configuration gives the server no
-    /// name, it can't be looked up in that setting.
+    /// `synchronous_standby_names`. The result is also true in two cases that can't be decided. If
+    /// the leader stops too, the new leader's setting is unknown. If the configuration gives the
+    /// server no name, it can't be looked up in that setting.
     fn is_synchronous(&self, server: &ServerProbe) -> bool {
         let mut leaders = self.remaining.iter().filter(|it| is_leader(it));
         is_leader(server)

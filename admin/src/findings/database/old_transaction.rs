@@ -8,8 +8,8 @@ use crate::findings::facts::Facts;
 
 /// Age at which an open transaction is reported. It is longer than most backups take.
 const MAX_AGE_MS: u64 = 3_600_000;
-/// The same limit as a number of later transactions. It applies if PostgreSQL hides the session's
-/// start time from Holdfast.
+/// A transaction is also reported once this many later write transactions have begun. This limit
+/// applies only if PostgreSQL hides the session's start time from Holdfast.
 const MAX_LATER_TRANSACTIONS: u64 = 1_000_000;
 
 pub(crate) fn finding(facts: &Facts) -> Option<Finding> {

@@ -1,5 +1,6 @@
 //! Findings about a database that has lost rows, so that it lacks records of data on the drives.
-//! They replace the advice of other findings where that would destroy the more complete state.
+//! This module also replaces the advice of other findings, where following it would destroy a more
+//! complete state of the metadata.
 //!
 //! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
 //! the next step. A *restore point* is a state of the metadata from before the database lost rows.
@@ -23,7 +24,8 @@ const RUNBOOK: &str = "The runbook \"A lost database\" has the command's other o
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LossEvidence {
     points: Vec<RestorePoint>,
-    /// See [`Metadata::incomplete_restore_points`].
+    /// The region and name of each restore point with missing journal files. See
+    /// [`Metadata::incomplete_restore_points`].
     incomplete: BTreeSet<(String, String)>,
     hold: Option<Hold>,
     /// If the database is empty: a storage node whose drives have held data, which shows that the
@@ -123,8 +125,8 @@ fn explain_promotion(finding: &mut Finding) {
         .clone_into(&mut finding.next_step);
 }
 
-/// Rewrites the finding about a pending restore, so that it names the best restore point to
-/// recover.
+/// Rewrites the finding `ReconcilePending`, so that it names the best restore point to recover.
+/// Only *open* points count: the operator has yet to choose between such a point and the database.
 fn recommend_restore_point(losses: &LossEvidence, finding: &mut Finding) {
     let open = losses.points.iter().filter(|it| it.is_open);
     let Some(point) = open.min_by_key(|it| {

@@ -28,8 +28,8 @@ pub(crate) fn write_stop(probe: &DatabaseProbe) -> Option<&'static str> {
     }
 }
 
-/// Returns the reason why writes are stopped, from a cached probe. Any client may query readiness,
-/// so without the cache in `sample`, clients could make this open any number of database
+/// Returns the reason why writes are stopped, from the probe that is cached in `sample`. Any client
+/// may query readiness, so without the cache, clients could cause any number of database
 /// connections.
 pub(crate) async fn sampled_write_stop(
     sample: &Sampled<Option<&'static str>>,

@@ -28,8 +28,9 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
 /// so if one process reaches the node while another is cut off from it. It is also so if a process
 /// on the node's own machine sends heartbeats but can't reach the node.
 pub(crate) fn is_running_but_unreachable(facts: &Facts, node: &str) -> bool {
-    /// Maximum age of a heartbeat. A process reports being cut off only after a longer time than
-    /// this, so a heartbeat that reached the node can't date from before the node's failure.
+    /// Maximum age of the heartbeats that count. A process reports being cut off only after a
+    /// longer time than this. So if a heartbeat this recent says that the node was reached, it was
+    /// sent after the other process lost contact.
     const RECENT_MS: u64 = 10_000;
     let heartbeats = facts.heartbeats();
     let rows = heartbeats.iter().filter(|it| it.seen_ms_ago <= RECENT_MS);

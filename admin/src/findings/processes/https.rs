@@ -1,4 +1,5 @@
-//! Findings about HTTPS: certificates that expire, and processes that differ from the others.
+//! Findings about HTTPS: expiring certificates, gateways without HTTPS, and processes that lack the
+//! latest certificate.
 //!
 //! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
 //! the next step.

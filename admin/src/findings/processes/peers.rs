@@ -157,7 +157,7 @@ fn expiring_certificate(
 }
 
 fn no_renewer(facts: &Facts, own: &CertificateStatus) -> Option<Finding> {
-    // A cluster without a worker has another finding.
+    // A cluster without a worker has its own finding, so it is not reported here.
     let running = || facts.running_processes();
     let has_worker = running().any(|it| it.role == ProcessRole::Worker);
     let mut reports = running().filter_map(|it| it.storage.certificate.as_ref());

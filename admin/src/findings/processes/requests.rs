@@ -210,7 +210,7 @@ fn count_gateways(facts: &Facts, reporters: &[Reporter<'_>]) -> usize {
         .count()
 }
 
-/// Formats the share of failing gateways, such as `at one of four gateways`.
+/// Formats how many gateways fail, such as `at one of four gateways`.
 fn describe_extent(failing: usize, gateways: usize) -> String {
     const WORDS: [&str; 10] = [
         "none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine",

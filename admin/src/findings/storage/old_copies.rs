@@ -1,8 +1,8 @@
 //! Corrects the advice of findings about low space while old copies take that space, because
 //! waiting may then be enough.
 //!
-//! An *old copy* is a fragment that was moved to another drive. It stays on its former drive until
-//! repair has verified the new copy and deletes it.
+//! An *old copy* is what remains on a drive after a fragment was moved to another drive. Repair
+//! deletes it after verifying the new copy.
 
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::bytes;
@@ -55,8 +55,8 @@ pub(crate) fn amend_advice(facts: &Facts, findings: &mut [Finding]) {
                 // objects.
                 let free_bytes = if drive.is_full() { 0 } else { drive.free_bytes };
                 // A partial count is assumed to be enough. The count stops after a few thousand
-                // fragments, which is far below a tenth of a large drive, so it could never show
-                // that.
+                // fragments, far below a tenth of a large drive, so a partial count could never
+                // reach `wanted_bytes`.
                 is_enough &= on_drive.is_partial || free_bytes + on_drive.bytes >= wanted_bytes;
             }
         }

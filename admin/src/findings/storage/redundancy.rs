@@ -86,8 +86,8 @@ pub(super) fn readability(facts: &Facts, region: &Region) -> String {
     }
 }
 
-/// Returns whether the census may be wrong. It trusts the metadata and the drives, which is unsafe
-/// after a rollback of either or after damage was found.
+/// Returns whether the census may be wrong. The census trusts the metadata and the drives, which is
+/// unsafe after a rollback of either or after damage was found.
 fn is_census_unreliable(facts: &Facts, background: &Background) -> bool {
     let mut records = facts.records.iter();
     records.any(|it| it.reconcile_pending_since_ms.is_some() || !it.rolled_back.is_empty())

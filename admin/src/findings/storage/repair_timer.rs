@@ -1,7 +1,8 @@
 //! Estimates when repair of an offline drive starts.
 //!
-//! The worker `lost-drives` makes that decision, in the process that holds its lease. Every process
-//! sees the same drives go offline, so each can estimate the start from its own observations.
+//! The worker `lost-drives` decides when repair starts, and runs only in the process that holds its
+//! lease. Every process sees the same drives go offline, so each can estimate the start from its
+//! own observations.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -163,14 +163,14 @@ impl GatewayFront {
     /// Computes this gateway's rank. Gateways of different releases compare these numbers, so their
     /// order must not change.
     async fn rank(&self) -> u8 {
-        // Use `writable`, which ignores a missing standby. That delays the commits of all gateways
-        // alike, so it is no reason to move clients between them.
+        // Use `writable`, which ignores a missing standby. A missing standby delays the commits of
+        // all gateways alike, so it is no reason to move clients between them.
         let (readiness, layout) = self.readiness_and_layout(self.metadata.writable()).await;
         let is_offline = |drive: &Drive| self.drives.is_on_offline_node(drive.id);
         let reads_all = is_within_parity(&self.drives.drives(), is_offline, layout);
-        // Readiness tolerates a missing database leader for the duration of a failover. The rank
-        // does not: it matters only if a peer ranks higher, and if a peer has a leader, no failover
-        // is under way.
+        // Readiness tolerates a missing database leader for the duration of a failover, but the
+        // rank does not. The rank matters only if a peer ranks higher, and if a peer reaches a
+        // leader, no failover is under way.
         let has_leader = self.metadata.has_leader();
         match readiness.reads && (has_leader || self.metadata.serves_local_reads()) {
             // With a wrong clock, the gateway refuses the signatures of all clients except those
@@ -232,9 +232,9 @@ async fn rank_of(https: &Https, address: &str) -> Option<u8> {
     view_from::<HealthView>(https, address, &head).await?.rank
 }
 
-/// Returns whether evenly spread objects can be read without the offline nodes. If so, the outage
-/// must not lower the rank. Otherwise most gateways could leave the balancer, and the few that
-/// still reach those nodes would get all the load.
+/// Returns whether objects that are spread evenly over the zones and nodes can be read without the
+/// offline nodes. If so, the outage must not lower the rank. Otherwise most gateways could leave
+/// the balancer, and the few that still reach those nodes would get all the load.
 fn is_within_parity(drives: &[Drive], is_offline: impl Fn(&Drive) -> bool, layout: Layout) -> bool {
     let mut zones: BTreeMap<&str, BTreeMap<&str, bool>> = BTreeMap::new();
     for drive in drives {

@@ -124,8 +124,8 @@ impl<E: Endpoint> Call<E> {
         self.checked.json()
     }
 
-    /// Records the body in the audit log, for a route that names its target there. The body must
-    /// not hold a secret.
+    /// Records the body in the audit log, for a route whose body names the request's target. The
+    /// body must not hold a secret.
     pub(crate) fn audit_body(&self) {
         if let Some(caller) = &self.checked.caller {
             caller

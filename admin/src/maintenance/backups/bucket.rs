@@ -49,8 +49,8 @@ pub(super) fn location(object: &NewObject) -> String {
 }
 
 impl Backups {
-    /// Writes an image of the metadata to a bucket, and its manifest to the drives. Returns the
-    /// image's size.
+    /// Writes an image (a full copy) of the metadata to a bucket, and its manifest to the drives.
+    /// Returns the image's size.
     pub(super) async fn write_object(
         &self,
         object: &NewObject,

@@ -32,8 +32,8 @@ pub(super) fn check(file: &Path) -> Result<(), CommandError> {
 }
 
 impl Backups {
-    /// Writes the image to a temporary file next to `target`, and renames it once it is complete and
-    /// durable.
+    /// Writes an image (a full copy) of the metadata to a temporary file next to `target`, and
+    /// renames the file once it is complete and durable.
     pub(super) async fn write_file(
         &self,
         target: &Path,

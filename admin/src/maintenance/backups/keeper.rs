@@ -38,8 +38,8 @@ pub struct Backups {
     pub gateway: Gateway,
     /// The source of the current time.
     pub clock: Arc<dyn Clock>,
-    /// Background maintenance, used to reach the drives and to start the inventory after a restore
-    /// is confirmed.
+    /// Background maintenance, used to reach the drives and to start the inventory (the comparison
+    /// of the metadata with the drives' files) after a restore is confirmed.
     pub maintenance_control: Arc<Maintenance>,
 }
 
@@ -102,8 +102,8 @@ impl Backups {
     }
 
     /// Confirms a restore like [`Metadata::confirm_discarding`], but only if a verification has
-    /// compared the drives with the metadata since. Returns the restore points that this discards,
-    /// or `None` if no restore is pending.
+    /// compared the drives with the metadata since the restore. Returns the restore points (earlier
+    /// states of the metadata) that this discards, or `None` if no restore is pending.
     pub(super) async fn confirm(
         &self,
         points_to_discard: &[String],
@@ -180,8 +180,8 @@ impl Backups {
         }
     }
 
-    /// Refuses a bucket that a limited key can read, because a backup contains the secrets of all
-    /// keys.
+    /// Refuses a bucket that is readable with a limited key (a root key that a policy restricts),
+    /// because a backup contains the secrets of all keys.
     async fn refuse_readable_bucket(&self, bucket: &str) -> Result<(), CommandError> {
         // Only keys that belong to no user need this check. Gateways never let a user's key read a
         // backup, and gateways of older releases have no users.

@@ -1,18 +1,19 @@
-//! Stores the master keys of a single server, which encrypt its objects' data keys. They are split
-//! into secret shares, one per drive, of which a *threshold* number can rebuild them. They are also
-//! kept in the key file if that is not on a drive's disk.
+//! Stores the master keys of a single server, which encrypt its objects' data keys. The keys are
+//! split into secret shares, one per drive. The *threshold* is the number of shares needed to
+//! rebuild them. The keys are also kept in the key file, unless that file is on the same disk as a
+//! drive.
 //!
 //! A *set* is a group of shares that were generated together. The *promised loss* is the number of
 //! drives that the storage policies allow to fail.
 //!
-//! A *pass* reads every file that holds a key, generates a new set if no existing set fits, and
-//! only then erases. These rules make a crash, a failing drive or a returning drive safe at any
-//! point:
+//! A *pass* reads every file that holds a key, generates a new set if no existing set is suitable,
+//! and only then erases obsolete shares. These rules make a crash, a failing drive or a returning
+//! drive safe at any point:
 //!
-//! - A key that is found is kept until it is retired or the environment supplies it.
+//! - A key that is found is kept until it is retired or an environment variable supplies it.
 //! - Nothing is erased until one durable set has all kept keys and survives the promised loss.
-//! - A set or a file with a key that is not kept is left in place, so that returning drives can
-//!   complete it.
+//! - A set or a key file is left in place if it has a key that is not kept but may still be needed.
+//!   Returning drives can then complete such a set.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -79,9 +80,9 @@ impl KeyStorage {
         let scan = ShareScan::take(self.cluster, &all);
         let known = |key: &MasterKey| store.use_of(key.id().as_str());
         let is_retired = |key: &MasterKey| known(key).is_some_and(|it| it.retired);
-        // Accept a retired key only from the key file, where an operator may have put it to read an
-        // old backup, or from the newest readable set, to which a pass then added it. In older
-        // sets, a retired key is a leftover.
+        // Accept a retired key from only two sources. One is the key file, where an operator may
+        // have put the key to read an old backup. The other is the newest readable set, to which a
+        // pass then added the key. In older sets, a retired key is a leftover.
         let mut found = vec![file::read(&self.file)?];
         let mut unfinished = Vec::new();
         for set in &scan.sets {
@@ -141,8 +142,8 @@ impl ResharePass<'_> {
     }
 
     /// Ensures that the drives hold a set with all keys. Returns the set if it survives the
-    /// promised loss. If too few drives work for that, it returns `None`, but with `allow_degraded`
-    /// it still writes a set to those that work.
+    /// promised loss, and `None` if too few drives work for that. In that case, `allow_degraded`
+    /// still writes a set to the working drives.
     pub(super) fn share(&self, allow_degraded: bool) -> Option<SetHeader> {
         let mut holders = self.store.holders.clone();
         holders.retain(|it| self.scan.drives.contains_key(&it.id));
@@ -312,8 +313,9 @@ impl ResharePass<'_> {
         (!is_elsewhere).then_some(disk)
     }
 
-    /// Returns whether the key file is on the same disk as a drive, so that this disk reveals the
-    /// keys. Returns false if the disk has enough shares to reveal them even without the file.
+    /// Returns whether the key file is on the same disk as a drive, so that this disk alone reveals
+    /// the keys. Returns false if the disk has enough shares to reveal them even without the file,
+    /// because erasing the file would then not help.
     fn is_file_on_drive(&self) -> bool {
         let online = self.online();
         let threshold = self.new_header(online.clone()).threshold;
@@ -323,7 +325,7 @@ impl ResharePass<'_> {
         })
     }
 
-    /// Reads the drives again, and returns how well they cover the keys after the pass.
+    /// Reads the drives again, and returns which of them can rebuild the keys after the pass.
     pub(super) fn coverage(&self) -> Coverage {
         let scan = ShareScan::take(self.storage.cluster, &self.store.holders);
         let mut coverage = scan.coverage(&self.storage.keys);

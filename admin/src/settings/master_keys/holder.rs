@@ -19,7 +19,8 @@ use super::file;
 use super::share::Share;
 
 const FOLDER: &str = "keys";
-/// A drive's folder may be inside a Git repository, where `git add --all` would take enough shares to rebuild the keys.
+/// Keeps the shares out of Git. The drives' folders may be inside a repository, where `git add
+/// --all` would commit enough shares to rebuild the keys.
 const GIT_IGNORE: &str = ".gitignore";
 /// The file in a drive's folder that contains the drive's id.
 const IDENTITY: &str = "holdfast-drive";

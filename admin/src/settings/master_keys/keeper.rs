@@ -39,7 +39,8 @@ pub struct MasterKeys {
     /// The storage of a single server's keys. `None` in a cluster. A change holds the lock until
     /// its disk I/O has ended, even if its request is dropped.
     storage: Option<Arc<Mutex<KeyStorage>>>,
-    /// Which drives can rebuild the keys, as of the last update of their shares.
+    /// Which drives can rebuild the keys, as of the last update of the keys' secret shares on the
+    /// drives.
     pub(super) coverage: Arc<parking_lot::Mutex<Coverage>>,
     /// The drives that have been offline long enough to count as lost.
     pub(super) lost_drives: parking_lot::Mutex<BTreeSet<DriveId>>,

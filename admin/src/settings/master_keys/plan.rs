@@ -74,8 +74,9 @@ impl SharePlan {
     ///
     /// The threshold is raised above `on_one_disk`, so that this disk alone does not reveal the
     /// keys. That is done only if enough shares would remain after losing the disk and `may_lose`
-    /// more drives. Both losses count because the disk may no longer hold any objects, for example
-    /// if it is the system disk. The objects would then survive both.
+    /// more drives. The two losses are added up because the disk may no longer hold any objects,
+    /// for example if it is the system disk. The objects would then survive both losses, so the
+    /// keys must too.
     pub(super) fn threshold(self, holders: usize, on_one_disk: usize) -> usize {
         let max = holders.saturating_sub(self.may_lose);
         let above_a_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= max);

@@ -80,7 +80,8 @@ impl ShareScan {
         max.unwrap_or(0).max(drives.len().min(1))
     }
 
-    /// Returns the sets and copies from which `keys` can be rebuilt.
+    /// Returns the sets of shares, and the copies of the key file on the drives, from which `keys`
+    /// can be rebuilt.
     pub(super) fn coverage(&self, keys: &[MasterKey]) -> Coverage {
         let sets = self.sets.iter().map(|it| Source {
             keys: it.header.keys.clone(),

@@ -2,9 +2,9 @@
 //! report it as offline. Its heartbeat row stays in the metadata for a day in either case.
 //!
 //! A successor is a process with the dead one's admin address or data folder. It can also be a
-//! *newcomer*, which first joined the cluster after the death, like a pod with an empty volume.
-//! Each newcomer replaces only one dead process. An existing process that merely restarts is no
-//! newcomer.
+//! *newcomer*: a process that first joined the cluster after the other died, like a pod with an
+//! empty volume. Each newcomer replaces only one dead process. An existing process that merely
+//! restarts is not a newcomer.
 
 use std::cmp::Reverse;
 

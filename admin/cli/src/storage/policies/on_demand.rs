@@ -2,7 +2,7 @@
 //!
 //! A *copy on demand* is a region's cached copy of an object that is often read there. A rule names
 //! the region, the number of reads after which an object is copied, and a budget in bytes. With
-//! `reads=never`, only `holdfast pin` brings objects there.
+//! `reads=never`, objects are copied to the region only by `holdfast pin`.
 
 use holdfast_admin_api::storage::policies::DemandRuleView;
 use holdfast_admin_api::units::bytes;

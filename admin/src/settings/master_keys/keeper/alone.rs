@@ -45,10 +45,10 @@ pub struct KeyLocations {
 }
 
 impl MasterKeys {
-    /// Loads the keys at startup: those of the environment, the key `derived` from MinIO's key, and
-    /// then those of the file and the drives. If there is none, it creates one, unless offline
-    /// drives may hold the missing shares of an existing key. No key can wrap before
-    /// [`MasterKeys::admit`] has registered it.
+    /// Loads the keys at startup, in this order: the environment's keys, `derived` (a key derived
+    /// from MinIO's key), and the keys in the file and on the drives. If there is no key, it
+    /// creates one, unless offline drives may hold the missing shares of an existing key. No key
+    /// can wrap data keys before [`MasterKeys::admit`] has registered it.
     ///
     /// # Errors
     /// The reason why the keys can't be used, worded for the operator.
