@@ -47,7 +47,8 @@ pub struct Counters {
     put_failures: IntCounterVec,
     debts_reported: IntCounterVec,
     rate_limited: IntCounterVec,
-    /// Reports of damaged fragments that were dropped. A scrub will find the damage again.
+    /// Reports of debts (fragments that need repair) that were dropped because the queue was full.
+    /// A scrub will find the damage again.
     pub debts_dropped: IntCounter,
     pub(crate) audit: AuditMetrics,
     /// Calls to the key service, labelled `ok` or `error`.
@@ -210,7 +211,8 @@ impl Metrics {
         self.rate_limited.with_label_values(&labels).inc();
     }
 
-    /// Counts fragments that were reported as missing or damaged.
+    /// Counts fragments that were reported for repair because they are unwritten, missing or
+    /// corrupt.
     pub fn debts_reported(&self, kind: &'static str, count: u64) {
         self.debts_reported.with_label_values(&[kind]).inc_by(count);
     }

@@ -80,7 +80,8 @@ fn client_can_cause(cause: &(dyn Error + 'static)) -> bool {
             .any(|it| it.reason.contains(Drive::FULL))
     };
     cause.is::<Provoked>()
-        // `lacks_drives` classifies these two, based on the request.
+        // Whether these two are the store's fault depends on the request, so `lacks_drives` decides
+        // that.
         || cause.is::<TooFewDrives>()
         || cause.is::<RegionFailed>()
         || cause.downcast_ref().is_some_and(is_full)
@@ -126,7 +127,8 @@ pub(crate) struct RegionFailed(pub(crate) String);
 #[derive(Debug, Default)]
 pub struct Counter {
     succeeded: AtomicU64,
-    /// Number of requests in `succeeded` that failed despite their status.
+    /// Number of requests that were counted in `succeeded` for their status, but then failed in the
+    /// body.
     retracted: AtomicU64,
     failures: Mutex<Tally>,
 }
@@ -136,7 +138,7 @@ impl Counter {
         self.failures.lock().add(Err(fault).into());
     }
 
-    /// Records a failure of a request whose status has counted as a success.
+    /// Records a failure in the body of a response whose status was already counted as a success.
     pub(crate) fn fail_in_body(&self, fault: Fault) {
         self.retracted.fetch_add(1, Ordering::Relaxed);
         self.fail(fault);

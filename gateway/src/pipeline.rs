@@ -154,7 +154,7 @@ impl Pipeline {
         self
     }
 
-    /// Limits the memory of documents and responses.
+    /// Limits the memory for XML request documents and for buffered responses.
     #[must_use]
     pub fn with_document_budget(mut self, budget: Budget) -> Self {
         self.documents = budget;
@@ -175,7 +175,8 @@ impl Pipeline {
         self
     }
 
-    /// Passes new requests to `other` while `is_on` is set, so that no request sees a mix of two pipelines' settings.
+    /// Passes new requests to `other` while `is_on` is set. Switching whole pipelines ensures that
+    /// no request sees a mix of two sets of settings.
     #[must_use]
     pub fn with_alternative(mut self, is_on: Arc<AtomicBool>, mut other: Self) -> Self {
         other.arrivals = Arc::clone(&self.arrivals);
@@ -348,8 +349,8 @@ impl Pipeline {
     /// Decides how the request addresses its bucket, and plans how to serve it, which depends on
     /// the bucket.
     ///
-    /// A host `NAME.localhost` names the bucket if that bucket exists, or if the path names none
-    /// and the request can't mean anything else.
+    /// A host `NAME.localhost` names the bucket if that bucket exists. It also does if the path
+    /// names no bucket and the method is not GET, which could be ListBuckets.
     async fn addressing_of(
         &self,
         head: &Parts,
@@ -368,8 +369,9 @@ impl Pipeline {
         Ok((Cow::Borrowed(&self.addressing), plan))
     }
 
-    /// Rejects a request from this store's own import. After a DNS or load balancer change, the
-    /// import would otherwise read from itself in an endless loop.
+    /// Rejects a request that this store itself sent to import a bucket from another S3 service.
+    /// After a DNS or load balancer change, the import would otherwise read from this store in an
+    /// endless loop.
     fn refuse_own_import(&self, head: &Parts) -> Result<(), S3Error> {
         if head
             .headers
@@ -582,7 +584,8 @@ fn audit_error(trail: &Trail, head: &Parts, addressing: &Addressing, error: &S3E
         audit_target(trail, head, &route);
     }
     if is_refusal {
-        // Error messages about a form repeat its fields, which include the signature and the token.
+        // Error messages about a browser form upload repeat its fields, which include the signature
+        // and the token. Record only the generic message for a POST.
         let text = match head.method {
             Method::POST => code.message(),
             _ => error.text(),

@@ -41,27 +41,28 @@ pub struct Request {
     pub received: Timestamp,
     /// Which other regions must have a write before it is acknowledged.
     pub commit: RequestedCommitMode,
-    /// The atomic group in which the write is staged.
+    /// The atomic group (a set of writes that become visible together) to which the write belongs.
     pub group: Option<GroupId>,
     pub(crate) facts: Facts,
     pub(crate) trail: Trail,
     /// The rate limits of a provisionally admitted request. They are charged once access to an
     /// object is granted.
     pub(crate) meters: Meters,
-    /// Notes the folders that a client reads.
+    /// The usage statistics, in which the request records the top-level folders that it reads.
     pub(crate) usage: Option<Usage>,
     /// Whether the server itself made the request. Its buckets are then not loaded in advance.
     pub(crate) is_internal: bool,
-    /// Set for a PutObject of unknown length.
+    /// For a PutObject of unknown length, its position in the order of writes to its key.
     pub(crate) arrival: Option<Arrival>,
     pub(crate) other_write: Option<OtherWrite>,
-    /// Set for a client's write.
+    /// For a client's write, measures how long it has waited for the store.
     pub(crate) timer: Option<RequestTimer>,
     pub(crate) written_by: Option<WrittenBy>,
 }
 
-/// A request extension for the console's DeleteObject, which then fails with 412 if the object is
-/// newer than this time. HTTP dates can't be used, because they have only whole seconds.
+/// A request extension for the console's DeleteObject. The delete fails with 412 if the object is
+/// newer than this time. A conditional header can't be used, because HTTP dates have only whole
+/// seconds.
 #[derive(Debug, Clone, Copy)]
 pub struct WrittenBy(pub Timestamp);
 
@@ -117,7 +118,8 @@ impl Request {
         }
     }
 
-    /// Whether the request is signed with a limited key from `holdfast admin key create`.
+    /// Whether the request is signed with a key from `holdfast admin key create` that is limited by
+    /// a policy.
     pub(crate) fn is_legacy_limited_key(&self) -> bool {
         self.identity()
             .and_then(Identity::legacy_key_policy)

@@ -1,8 +1,8 @@
 //! Counts requests by account, bucket and caller, and adds the counts to the metadata.
 //!
 //! A request only changes counters in memory. [`Usage::run`] turns them into numbered batches, and
-//! repeats each batch until the metadata has it. While the database is unreachable the counters
-//! keep growing, so only the end of the process loses counts.
+//! resends each batch until the metadata has stored it. While the database is unreachable the
+//! counters keep growing, so counts are lost only if the process ends.
 
 mod folders;
 mod request;
@@ -24,11 +24,13 @@ pub(crate) use self::request::RequestUsage;
 pub(crate) use self::traffic::Counters;
 use self::traffic::Traffic;
 
-/// The pause between saves. It grows by [`PAUSE_PER_ROW`], which bounds the load on the database.
+/// The shortest pause between saves. The pause is [`PAUSE_PER_ROW`] for each saved row, which
+/// bounds the load on the database.
 const MIN_PAUSE: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 const PAUSE_PER_ROW: Duration = Duration::from_millis(10);
-/// A batch occupies SQLite's writer for a few milliseconds.
+/// Maximum rows of each kind in a batch, so that it occupies SQLite's writer for only a few
+/// milliseconds.
 const ROWS_PER_BATCH: usize = 500;
 
 /// The usage that one process has counted. Cheap to clone, and clones share the counts.
@@ -47,7 +49,8 @@ struct State {
 #[derive(Debug, Default)]
 struct Outbox {
     last_number: u64,
-    /// The first of these may have been added already.
+    /// The unconfirmed batches, in order. The first may already be stored, if the response was
+    /// lost.
     batches: VecDeque<UsageBatch>,
 }
 
@@ -80,7 +83,7 @@ impl Usage {
     /// may be dropped at any point.
     ///
     /// # Errors
-    /// The metadata's. A later call saves the remaining counts.
+    /// If the metadata can't store a batch. A later call saves the remaining counts.
     #[boxed]
     pub async fn save(&self, metadata: &Metadata) -> Result<usize, MetadataError> {
         let mut outbox = self.0.outbox.lock().await;

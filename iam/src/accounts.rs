@@ -165,8 +165,9 @@ impl Session {
         }
     }
 
-    /// The id of a deleted account is available only under that account's last name, because its
-    /// usage and the policies that name it pass on to the new account.
+    /// Validates an account id that the caller chose. The id of a deleted account can be reused
+    /// only with that account's last name, because the new account inherits its usage records and
+    /// the grants in policies that name the id.
     async fn chosen_account_id(&self, text: &str, name: &str) -> Result<AccountId> {
         let id = AccountId::parse(text).ok_or_else(|| {
             IamError::Validation(format!("The account id {text:?} must have 12 digits."))

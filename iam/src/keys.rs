@@ -4,8 +4,8 @@
 //! nor expire later than the key that signed the call. The same applies to a reactivated key.
 //!
 //! If the caller is a role session, the limit is the expiry of the key that assumed the role, and
-//! not that of the session. Otherwise an administrator who signs in could not create a long-lived
-//! key.
+//! not that of the session. Otherwise an administrator who signs in through an identity provider,
+//! and so has a short session, could not create a long-lived key.
 
 pub(crate) mod pair;
 
@@ -302,7 +302,7 @@ impl Session {
     }
 
     /// Returns the user whose keys a call is about, and authorizes `action` on that user. Returns
-    /// `None` for the account's root keys, which a call by a user never selects.
+    /// `None` for the account's root keys. A user that acts in its own account never gets `None`.
     #[boxed]
     pub async fn key_owner(&self, action: &str, user: Option<&str>) -> Result<Option<IamUser>> {
         let own = self

@@ -3,7 +3,7 @@
 //!
 //! A [`Session`] makes the calls of one caller. Each call validates its input, is authorized by its
 //! action and resource, and may not grant a permission that the caller lacks. A change is computed
-//! from one state of the IAM records, and commits only if they are still in that state. Limits,
+//! from one version of the IAM records, and commits only if that version is still current. Limits,
 //! conflicts and permissions are therefore also enforced when several gateways make changes
 //! concurrently.
 
@@ -53,8 +53,8 @@ use crate::oidc::Issuers;
 /// Maximum number of attempts for a change, enough for dozens of busy gateways. Each failed attempt
 /// means that another process has committed a change.
 const MAX_ATTEMPTS: usize = 500;
-/// Maximum wait for the lock `Iam::change_lock`. After that, a change runs without the lock, beside
-/// the one that holds it.
+/// Maximum wait for the lock `Iam::change_lock`. After that, a change runs without the lock,
+/// concurrently with the change that holds it.
 const MAX_LOCK_WAIT: Duration = Duration::from_secs(20);
 
 /// The IAM service. Cheap to clone.

@@ -1,4 +1,5 @@
-//! Limits on counts and sizes. Those that bound the cost of evaluation come from the identity crate.
+//! Limits on counts and sizes. The limits that bound the cost of policy evaluation come from the
+//! identity crate.
 
 pub use holdfast_identity::limits::{
     ATTACHED_POLICIES, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS, POLICY_VERSIONS,

@@ -130,7 +130,7 @@ pub(super) fn checked_path(path: Option<&str>) -> Result<String> {
     )))
 }
 
-/// Whether tag keys are case-sensitive. Those of users are not.
+/// Whether tag keys are case-sensitive. The tag keys of users, roles and sessions are not.
 #[derive(Debug, Clone, Copy)]
 pub enum TagCase {
     /// Keys that differ only in case are the same key.

@@ -37,7 +37,8 @@ pub struct NewPolicy<'a> {
     pub document: &'a str,
     /// The policy's tags. Setting any also requires `iam:TagPolicy`.
     pub tags: &'a [(String, String)],
-    /// Whether the policy comes from another store. Such a policy is accepted even if one of its Denies has no effect.
+    /// Whether the policy comes from another store. Such a policy is accepted even if one of its
+    /// Deny statements can never match.
     pub is_imported: bool,
 }
 

@@ -74,8 +74,8 @@ impl Session {
         self.list("iam:ListOpenIDConnectProviders", page).await
     }
 
-    /// Changes a provider, authorized as `action`. Sessions stay valid, and console users get their
-    /// groups' new policies immediately.
+    /// Changes a provider, authorized as `action`. Sessions stay valid. People who signed in to the
+    /// console through the provider get their groups' new policies immediately.
     pub async fn update_provider(
         &self,
         action: &str,

@@ -55,7 +55,7 @@ pub struct Connection {
 
 impl Connection {
     /// Returns the condition keys of a call. `own` has additional keys that are specific to the
-    /// call, of which those with a value are included.
+    /// call. An additional key without a value is left out.
     pub(super) fn conditions(&self, iam: &Iam, own: &[(&str, Option<&str>)]) -> ConditionValues {
         let now = Timestamp::from_ms(iam.clock.now_ms());
         let values = [
@@ -302,7 +302,7 @@ impl Session {
 
     /// Authorizes a change of the name, path or tags of a user or role. Policies can refer to these
     /// values, so the change can alter what they allow or deny. The caller must therefore have
-    /// every permission that such a policy allows or denies, for any value.
+    /// every permission that such a policy allows or denies, whatever the values are.
     pub(super) async fn check_may_relabel(&self, old: User, new: User) -> Result<()> {
         let arn = |user: &User| {
             let user = Some(user.clone());
@@ -359,8 +359,8 @@ pub(super) fn check_syntax_as(document: &str, kind: PolicyKind) -> Result<()> {
         .map_err(refused)
 }
 
-/// Rejects a valid document that has an ineffective Deny, unless the document that it replaces has
-/// the same Deny.
+/// Rejects a valid document that has a Deny statement which can never match, unless the document
+/// that it replaces has the same statement.
 pub(super) fn check_denies(document: &str, replaced: Option<&str>, kind: PolicyKind) -> Result<()> {
     let replaced = replaced.map(|it| AccessPolicy::parse_stored(it, kind));
     let policy = AccessPolicy::parse_stored(document, kind);

@@ -92,7 +92,8 @@ pub struct SessionSelector<'a> {
 pub enum ListedSession {
     /// Temporary credentials.
     Temporary(Box<SessionRecord>),
-    /// A sign-in or link of the console, and the ARN that it acts as.
+    /// A sign-in to the console or a share link (a revocable presigned URL), and the ARN that it
+    /// acts as.
     Console(ConsoleCredential, String),
 }
 
@@ -358,7 +359,7 @@ impl Session {
     }
 
     /// Lists the unexpired sessions, ordered by access key, and then the console's sign-ins and
-    /// links.
+    /// share links.
     #[boxed]
     pub async fn list_sessions<'a>(
         &'a self,

@@ -7,8 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The canonical id of the first account. Releases that had no accounts reported this id as the
-/// owner of everything.
+/// The canonical id of the first account. It must not change, because clients have seen it as the
+/// owner of buckets and objects.
 pub const FIRST_CANONICAL_ID: &str =
     "d1580d2df7f24b6f5e2a861eba2918755c3a7246b7068817e349d8adc66a8566";
 /// The display name of the first account.

@@ -67,11 +67,11 @@ pub struct BucketAccess {
     pub ownership: ObjectOwnership,
     /// The public access block.
     pub block: PublicAccessBlock,
-    /// If the bucket is a *fork*, which inherits the objects of a *base* bucket: its base, that
-    /// bucket's base, and so on. Their Denies on reading also apply to this bucket.
+    /// If the bucket is a fork (a writable clone of another bucket, its base): its base, that
+    /// bucket's base, and so on. A Deny on reading one of them also applies to this bucket.
     pub bases: Vec<BaseBucket>,
     /// Whether the bucket is protected because the audit log was written to it. The protection
-    /// stays until an operator releases the bucket.
+    /// stays until an operator lifts it.
     pub holds_audit_log: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The values of condition keys for one request.
 //!
 //! Keys about the principal and the resource's account are resolved here, so that a request can't
-//! supply them. All other keys come from the caller's [`Conditions`].
+//! supply them. All other keys come from the [`Conditions`] that the calling code passes in.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -164,7 +164,7 @@ impl Conditions for ConditionValues {
     }
 }
 
-/// The caller's condition keys together with those of the principal and the resource.
+/// The request's condition keys together with the keys of the principal and the resource.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) identity: Option<&'a Identity>,

@@ -96,7 +96,7 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
         Some(KeyLimit::Policy(limit)) if covers_all(&[limit]).is_ok() => Ok(()),
         // The granter creates a key for its own user, but has a key limit itself. Bucket policies
         // may allow that user more than the user's own policies do, and the new key would get those
-        // grants without the granter's limit. So the granter must cover everything.
+        // grants without the granter's limit. So the granter must have every permission.
         _ if is_same_holder => {
             covers_statement(granter, &Statement::unconditional(Effect::Allow), &[])
         }
@@ -105,8 +105,8 @@ pub fn covers_identity(granter: &Identity, target: &Identity) -> Result<(), NotC
 }
 
 /// Checks that the target inherits the granter's S3 restrictions. Bucket policies and ACLs can give
-/// any user more S3 access than its own policies do. Everything that the target's limit allows must
-/// therefore be inside the granter's limit and outside its Denies.
+/// any user more S3 access than its own policies do. Everything that the target's key limit allows
+/// must therefore be inside the granter's key limit and outside the granter's Denies.
 fn keeps_restrictions(granter: &Identity, target: &Identity) -> Result<(), NotCovered> {
     let only = |pattern: &str| PatternSet {
         patterns: vec![Pattern::glob(pattern)],
@@ -151,8 +151,8 @@ fn only_in<'a>(
         .filter(move |statement| !other.is_some_and(|other| other.contains(statement)))
 }
 
-/// Checks that the granter covers one statement. `receiver` holds the policies whose Denies will
-/// apply to the receiver of the permissions.
+/// Checks that the granter has every permission of the statement `given`. `receiver` holds the
+/// policies whose Denies will apply to the receiver of the permissions.
 fn covers_statement(
     granter: &Identity,
     given: &Statement,
@@ -209,10 +209,11 @@ fn parts(set: &PatternSet) -> Vec<Part<'_>> {
 }
 
 impl Part<'_> {
-    /// Whether every member is certainly in the granter's `set`.
+    /// Whether every action or resource of this part is certainly in the granter's `set`.
     fn is_inside(self, set: &PatternSet, granter: &Granter<'_>) -> bool {
         if set.is_negated {
-            // A negated set with an absent variable can't be evaluated, and then allows nothing.
+            // A negated set can't be evaluated if one of its policy variables has no value, and
+            // then allows nothing.
             let is_evaluable = set.patterns.iter().all(has_no_variable);
             is_evaluable && self.avoids_all(&set.patterns)
         } else {
@@ -220,7 +221,7 @@ impl Part<'_> {
         }
     }
 
-    /// Whether certainly no member is in the granter's `set`.
+    /// Whether it is certain that no action or resource of this part is in the granter's `set`.
     fn is_outside(self, set: &PatternSet, granter: &Granter<'_>) -> bool {
         if set.is_negated {
             self.is_within_one(&set.patterns, granter)
@@ -261,7 +262,7 @@ fn has_no_variable(pattern: &Pattern) -> bool {
     pattern.keys().next().is_none()
 }
 
-/// The values of the granter's variables that are the same in every request.
+/// The granter's policy variables. Only those that are the same in every request have a value.
 struct Granter<'a>(&'a Identity);
 
 impl Conditions for Granter<'_> {
@@ -296,8 +297,9 @@ impl Right<'_> {
 
     fn is_allowed_by(&self, allow: &Statement) -> bool {
         // The granter's Allow may have conditions only if the granted Allow has the same ones, and
-        // they don't depend on who is asking. That does not work for the removal of a Deny: a Deny
-        // also applies where its conditions can't be evaluated, and an Allow does not.
+        // they don't depend on the principal. Equal conditions are not enough for the removal of a
+        // Deny, because a Deny also applies where its conditions can't be evaluated, and an Allow
+        // does not.
         let conditions_follow = allow.conditions.iter().all(|condition| {
             self.given.effect == Effect::Allow
                 && !condition.depends_on_principal()

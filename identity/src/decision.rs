@@ -2,8 +2,8 @@
 //!
 //! A decision borrows from the query, and text is produced only when it is displayed.
 //!
-//! A *fork* is a bucket that inherits the objects of a *base* bucket, and the base's Denies on
-//! reading them. A *key limit* is a policy that caps what one access key may do.
+//! A *fork* is a writable clone of a *base* bucket. A Deny on reading the base's objects also
+//! applies to the fork. A *key limit* is a policy that caps what one access key may do.
 
 use std::fmt;
 
@@ -72,7 +72,7 @@ pub(crate) enum Reason<'a> {
     NotTrusted(NearMiss<'a>),
     OutsideKeyLimit(NearMiss<'a>),
     /// The request is outside the limit of a legacy key, which is one that `holdfast admin key
-    /// create` made (`KeyLimit::Released`).
+    /// create` made (`KeyLimit::Legacy`).
     OutsideLegacyLimit(&'a KeyPolicy),
     /// No legacy key may perform this action.
     NotForLegacyKeys,

@@ -98,9 +98,9 @@ const BUCKET_POLICY_ACTIONS: [&str; 3] = [
     "s3:PutBucketPolicy",
     "s3:DeleteBucketPolicy",
 ];
-/// Actions that *legacy* keys, those from `holdfast admin key create`, may not perform although
-/// their `s3:*` matches. Holdfast did not have these actions when such keys were introduced, and an
-/// upgrade must not give the keys new rights.
+/// Actions that legacy keys (limited keys from `holdfast admin key create`) may not perform
+/// although their `s3:*` matches. These actions are newer than that kind of key, and an upgrade
+/// must not give existing keys new rights.
 const DENIED_TO_LEGACY_KEYS: [&str; 3] = [
     "s3:PutBucketPolicy",
     "s3:PutBucketWebsite",
@@ -305,7 +305,7 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// Allows only if both allow, with the reason of the first.
+/// Allows only if both results allow, and then returns the reason of `first`.
 fn both<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<'a> {
     if first.outcome() == Outcome::Denied {
         return first;

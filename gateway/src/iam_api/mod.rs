@@ -132,7 +132,8 @@ impl IamApi {
         }
     }
 
-    /// Sets whether AssumeRole without a role returns the caller's own permissions, as MinIO does.
+    /// Sets whether AssumeRole without a role issues credentials with the caller's own permissions,
+    /// as MinIO does.
     #[must_use]
     pub const fn with_optional_role(mut self, is_optional: bool) -> Self {
         self.is_role_optional = is_optional;
@@ -187,7 +188,8 @@ impl IamApi {
         response
     }
 
-    /// Returns the error response that is sent while a strict audit log can't be written.
+    /// Returns the error response for when the audit log is mandatory (strict mode) and can't be
+    /// written.
     pub(crate) fn refuse_unaudited(head: &Parts, request_id: &str) -> Response<ResponseBody> {
         let fault = Fault {
             message: AuditUnavailable.to_string(),
@@ -215,7 +217,8 @@ impl IamApi {
             trail.operation(service.audited(), action.to_owned());
             Ok::<_, Fault>(action)
         };
-        // The token authenticates this call. Some clients also sign it, with an arbitrary key.
+        // The web identity token authenticates this call. Some clients also sign the request, with
+        // an arbitrary key.
         if let (Service::Sts, Ok(form)) = (service, &form)
             && form.get("Action") == Some(sts::WEB_IDENTITY)
         {

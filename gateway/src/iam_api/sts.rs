@@ -47,7 +47,8 @@ pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result
     Ok(xml::output(move |xml| credentials(xml, &issued)))
 }
 
-/// Whether the call is MinIO's AssumeRole. SDKs that require a role send a placeholder such as `arn:xxx:xxx:xxx:xxxx`.
+/// Whether the call is an AssumeRole without a role, which MinIO accepts. SDKs that require a role
+/// send a placeholder such as `arn:xxx:xxx:xxx:xxxx`.
 pub(super) fn names_no_role(action: &str, form: &Form) -> bool {
     action == "AssumeRole"
         && form

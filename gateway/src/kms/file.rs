@@ -34,7 +34,7 @@ impl KeyFile {
         Ok(file)
     }
 
-    /// Reads the keys from the value of an environment variable.
+    /// Parses the keys in `value`, which comes from the environment variable `name`.
     ///
     /// # Errors
     /// If a line is not a key.

@@ -7,7 +7,7 @@
 //!
 //! Object keys are cached in memory for a configured time, and all objects that are written with
 //! one KMS key in that time share one object key. The service therefore receives about one call per
-//! key in that time. A revoked key stops working when its cache entries expire.
+//! KMS key and cache period. A revoked key stops working when its cache entries expire.
 
 mod failure;
 mod file;

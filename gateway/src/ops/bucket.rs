@@ -34,7 +34,7 @@ use super::Handler;
 use super::error::{Target, corrupt, metadata_failure, provoked};
 use super::tags;
 
-/// AWS's first region, which behaves differently from the others.
+/// The region in which AWS lets an owner repeat CreateBucket without an error.
 const FIRST_REGION: &str = "us-east-1";
 
 /// Maximum number of buckets in one page, as on AWS.

@@ -40,7 +40,8 @@ use super::get::version::FoundObject;
 use crate::access;
 use crate::pipeline::Arrival;
 
-/// Maximum number of attempts if the source disappears between the lookup and the command.
+/// Maximum number of attempts if the source is replaced or deleted between its lookup and the
+/// commit of the copy.
 const ATTEMPTS: u32 = 3;
 
 /// Maximum number of parts in an object.
@@ -69,7 +70,8 @@ impl Handler {
         for _ in 0..ATTEMPTS {
             let found = self.copy_source(&input).await?;
             let stored = found.version.attributes.encryption.as_ref();
-            // A copy from a snapshot of the same bucket counts too.
+            // A copy of the same key from a snapshot of this bucket also counts as a copy onto
+            // itself.
             let is_itself = input.source.bucket.as_str() == input.bucket.as_str()
                 && input.source.key == input.key;
             let chosen = match stored {

@@ -24,8 +24,8 @@ use super::handler::WriteMode;
 use crate::access::{self, Object};
 use crate::pipeline::Arrival;
 
-/// Number of concurrent deletes per request. It is enough to fill a group commit, but leaves space
-/// in the queue for other requests.
+/// Number of concurrent deletes per request. It is enough to fill one batched metadata transaction,
+/// but leaves space in the commit queue for other requests.
 const CONCURRENT_DELETES: usize = 64;
 
 impl Handler {

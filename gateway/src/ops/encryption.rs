@@ -119,8 +119,8 @@ impl Handler {
         };
         match requested {
             WriteEncryption::Kms(requested) => with_kms(requested.clone()).await,
-            // In an import, the bucket's KMS key controls access to the object, whatever encryption
-            // the source used.
+            // An object that is imported from another S3 service gets the bucket's KMS key,
+            // whatever encryption the source used, so that this key controls access to it.
             WriteEncryption::BucketDefault | WriteEncryption::ServerKey
                 if bucket_kms.is_some()
                     && self.request.is_internal
@@ -128,7 +128,8 @@ impl Handler {
             {
                 with_kms(KmsRequest::default()).await
             }
-            // Backups and the audit log use a master key: recovery and requests must not depend on the key service.
+            // Internal writes (backups and the audit log) skip this arm and use a master key,
+            // because recovery and requests must not depend on the key service.
             WriteEncryption::BucketDefault if bucket_kms.is_some() && !self.request.is_internal => {
                 with_kms(KmsRequest::default()).await
             }
@@ -227,8 +228,8 @@ impl Handler {
             .await
     }
 
-    /// Returns the SSE-C or SSE-KMS key that is needed to read a version. The caller must have
-    /// validated `given`.
+    /// Returns the SSE-C or SSE-KMS key that is needed to read a version. `given` is the request's
+    /// SSE-C key, which the caller must have validated.
     pub(super) async fn key_of_read(
         &self,
         version: &Version,
@@ -262,7 +263,7 @@ impl Handler {
         }
     }
 
-    /// Wraps the data key of a blob that is about to be published.
+    /// Wraps the data key of a blob that is about to be committed to the metadata.
     pub(super) fn seal(
         &self,
         chosen: &ChosenEncryption,

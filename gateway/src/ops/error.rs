@@ -211,7 +211,8 @@ pub fn metadata_failure(error: MetadataError) -> S3Error {
 
 /// Adjusts the error of a request that has, or may have, committed a transaction. If the metadata
 /// became unavailable after that, the message says that the request may have taken effect. Other
-/// errors stay unchanged, because they can only follow commits that merely prepare the request.
+/// errors stay unchanged: they can follow only preparatory commits, not the commit that applies the
+/// request.
 pub(super) fn after_commit(error: S3Error) -> S3Error {
     let cause = error
         .source()
@@ -248,8 +249,8 @@ pub fn unavailable(reason: impl Into<std::borrow::Cow<'static, str>>) -> S3Error
     S3Error::message(ErrorCode::ServiceUnavailable, reason)
 }
 
-/// Like [`unavailable`], for a condition that a client can cause. It does not count against the
-/// store's health.
+/// Like [`unavailable`], for a condition that a client can cause, such as conflicting writes. The
+/// status report does not count this error as a failure of the store.
 pub fn provoked(reason: impl Into<String>) -> S3Error {
     let reason = reason.into();
     unavailable(reason.clone()).because(Provoked(reason))

@@ -5,9 +5,9 @@
 //!
 //! All slices that the range needs are looked up before the response begins: the first together
 //! with the version, and the rest while the first block is being read. The read keeps this list,
-//! which is called its *map*. Reads of a large version share one map (see `maps.rs`). A concurrent
-//! overwrite or delete therefore does not interrupt a read. Each read is also registered, so that
-//! garbage collection spares its data.
+//! its slice map, so a concurrent overwrite or delete does not interrupt it. Reads of a large
+//! version share one map (see `maps.rs`). Each read is also registered, so that garbage collection
+//! does not delete its data.
 //!
 //! The first bytes are read before the response head is sent, so an early failure becomes an S3
 //! error. A later failure closes the connection. A truncated read always ends in an error, and so
@@ -49,8 +49,8 @@ use verify::verify_whole_object;
 use version::{MAX_LOOKUPS, ReadResponse, kept_changing};
 
 /// Maximum length of the range whose slices one query loads. With parts of 5 MiB or more, that is
-/// at most about 50 rows. It limits the query before the first block, and those of [`Arrivals`]. A
-/// longer read uses the version's shared map.
+/// at most about 50 rows. The limit applies to the query before the first block, and to the queries
+/// of [`Arrivals`]. A longer read uses the version's shared slice map.
 const SLICE_QUERY_BYTES: u64 = 256 << 20;
 
 impl Handler {
@@ -111,7 +111,8 @@ impl Handler {
         Ok(opened.map(|(body, _)| body))
     }
 
-    /// Like `open`, for an import or a link, without authorization.
+    /// Like `open`, but without authorization. Used to transfer objects from or to another S3
+    /// service.
     pub(super) async fn read_for_transfer(
         &self,
         bucket: &BucketName,
@@ -264,7 +265,7 @@ pub(super) struct ReadStart {
     reader: Reader,
     /// The slice that contains the first byte, if known.
     first: Option<LocatedSlice>,
-    /// Set if the read is counted, so that often-read remote data is copied to this region.
+    /// Set if this download counts towards copying often-read remote data to this region.
     counted: Option<CountedDownload>,
 }
 
@@ -380,8 +381,8 @@ impl ReadState {
         Ok(None)
     }
 
-    /// Switches a read from another region to this region's copies of its blobs, once they have
-    /// arrived here.
+    /// If the read uses blobs in another region, switches to any copies of them that have since
+    /// been replicated to this region.
     fn use_arrived_copies(&mut self) {
         let metadata = &self.gateway.metadata;
         let own_region = metadata.region();
@@ -530,7 +531,7 @@ pub(super) enum Failure {
     /// A blob fails authentication on decryption, although its fragments are intact.
     #[error(transparent)]
     Tampered(#[from] Tampered),
-    /// The source of an import failed to serve the data.
+    /// The S3 service from which the bucket is being imported failed to serve the data.
     #[error(transparent)]
     Source(S3Error),
     /// The slices of a version have a gap.

@@ -100,8 +100,9 @@ impl Handler {
         }
     }
 
-    /// Returns the replication that the commit mode requires. Each write met its requirement when
-    /// it was staged, but the current policy or this request may require more.
+    /// Returns the copies in other regions that the commit mode requires. Each write met its
+    /// requirement when it was staged, but the current storage policy or this request may require
+    /// more.
     async fn commit_requirements(
         &self,
         name: &BucketName,

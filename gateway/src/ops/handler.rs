@@ -23,10 +23,10 @@ pub(super) struct Handler {
     /// The gateway. Its data buffers count against this client's share of the memory budget.
     gateway: Gateway,
     pub(super) request: Arc<Request>,
-    /// The origin of writes, for the change log. Empty for reads.
+    /// Who made this request's writes and why, for the log of object changes. Empty for reads.
     pub(super) origin: Origin,
-    /// The other regions that must have a write before this request is acknowledged, in
-    /// addition to the storage policy's requirement.
+    /// The commit mode that the request asks for: how many other regions must have a write before
+    /// it is acknowledged. The storage policy may require more.
     pub(super) commit: CommitMode,
     pub(super) mode: WriteMode,
 }
@@ -36,7 +36,7 @@ pub(super) struct Handler {
 pub(super) enum WriteMode {
     /// Published at once, as a new version.
     Direct,
-    /// Staged in this atomic group.
+    /// Staged (stored, but not yet visible) until this atomic group of writes is committed.
     Staged(Uuid),
     /// Published by an import or by replication, with the version id, time and ETag that the
     /// version has in another store.
@@ -100,8 +100,8 @@ impl Handler {
     }
 
     /// Makes the metadata refuse further commits of this request once `disconnected` is cancelled.
-    /// It also refuses the commit of a request that has stalled, if a later request has changed the
-    /// key meanwhile.
+    /// The metadata also refuses a commit if this request has stalled and a later request has
+    /// changed the key meanwhile.
     pub(super) fn abandon_when(&mut self, disconnected: CancellationToken) {
         self.gateway.metadata = self.metadata.for_request(
             self.request.caller(),
@@ -117,8 +117,8 @@ impl Handler {
         handler
     }
 
-    /// Returns the bucket for which the request was authorized. Only an internal request must
-    /// read it from the database.
+    /// Returns the bucket for which the request was authorized. Only an internal request, for which
+    /// no bucket was loaded, queries the database here.
     pub(super) async fn bucket_context(
         &self,
         name: &BucketName,

@@ -1,5 +1,6 @@
-//! The requests for a bucket's *history window*, which keeps deleted and overwritten files:
-//! ListHistory, SetHistoryWindow, and those that preview, start, show and cancel a restore.
+//! The requests for a bucket's history window, the period for which it keeps deleted and
+//! overwritten objects: ListHistory, SetHistoryWindow, and the requests that preview, start, show
+//! and cancel a restore.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::BucketContext;
@@ -44,7 +45,8 @@ impl Handler {
         .map_err(&failed)?;
         page.entries.retain_mut(|entry| {
             let is_allowed = access::check_history_of(request, &context, &entry.key).is_ok();
-            // A caller may be allowed to see a folder's name, but not the file that represents it.
+            // A deleted folder is represented by one of the objects in it. If the caller may not
+            // see that object, show only the folder's name.
             if let Some(folder) = &entry.folder
                 && !(is_allowed
                     && access::may_list(request, OperationKind::ListObjects, &context, &entry.key))
@@ -68,15 +70,15 @@ impl Handler {
         access::check_history_of(&self.request, bucket, key).is_ok()
     }
 
-    /// Removes the keys whose history the caller may not read from a restore's report.
+    /// Removes from a restore's report the keys whose history the caller may not read.
     fn shown_restore(&self, mut restore: Restore, bucket: &BucketContext) -> Restore {
         let keys = &mut restore.skipped_keys;
         keys.retain(|it| self.shows_history_of(bucket, &it.key));
         restore
     }
 
-    /// Hides an author's name from other accounts. The bucket's owner learns the account, which is
-    /// the principal that its policy or ACL admitted.
+    /// Hides the name of a change's author from callers in other accounts. The bucket's owner still
+    /// sees the author's account id, because the owner's policy or ACL granted that account access.
     fn shown_author(&self, author: Author, bucket: &BucketContext) -> Author {
         let reader = self.request.identity().map(|it| it.account.id);
         match author.account {
@@ -109,11 +111,13 @@ impl Handler {
             .await
             .map_err(&failed)?
             .settings;
-        // This destroys history, so it needs the right that no bucket policy can grant.
+        // Shortening the window destroys history. It therefore needs the permission to delete
+        // snapshots, which a bucket policy can't grant.
         if input.seconds < old.window_seconds {
             access::authorize_also(&self.request, OperationKind::DeleteSnapshot, &context)?;
         }
-        // The lock would also keep the administrator from taking a longer window back.
+        // A locked window can't be shortened, even by an administrator. Lengthening it could
+        // therefore not be undone.
         let now_ms = self.metadata.now_ms();
         let is_locked = old.window_locked_until_ms.is_some_and(|it| it > now_ms);
         if is_locked && input.seconds > old.window_seconds {
@@ -122,7 +126,8 @@ impl Handler {
         }
         let mut new = old.clone();
         new.window_seconds = input.seconds;
-        // An expired lock ends with its window. The metadata refuses to end any other.
+        // Turning the window off also removes its lock. The metadata refuses this unless the lock
+        // has expired.
         new.window_locked_until_ms
             .take_if(|_| input.seconds.is_none());
         self.metadata
@@ -206,7 +211,8 @@ impl Handler {
             .await
             .map_err(failure(&input.bucket))?
             .map(|it| self.shown_restore(it, &context));
-        // The report names keys, and the caller is known to be allowed to list only the path.
+        // The report names keys, and the caller was authorized only for `input.path`. So return
+        // only a restore within that path.
         Ok(newest.filter(|it| match is_folder(&input.path) {
             true => it.prefix.starts_with(&input.path),
             false => it.is_s3_request && it.prefix == input.path,
@@ -256,8 +262,9 @@ fn cursor(input: &HistoryInput) -> Result<DiffCursor, S3Error> {
         .map_or(Ok(DiffCursor::default()), parse)
 }
 
-/// Returns the conversion of metadata errors. Unlike in an alias, an unknown point is no missing
-/// bucket here.
+/// Returns a function that converts metadata errors. An unknown snapshot or a time outside the
+/// window is reported as such. Only requests that name a past state in place of a bucket get
+/// `NoSuchBucket` for them.
 fn failure(bucket: &BucketName) -> impl Fn(MetadataError) -> S3Error {
     move |error| match error {
         MetadataError::History(HistoryError::OutsideWindow(message)) => {

@@ -27,20 +27,21 @@ use overlay::KeyWrite;
 /// Number of keys of one DeleteObjects request that are imported concurrently.
 const CONCURRENT_KEYS: usize = 8;
 
-/// The state that must be imported before a client writes to a key.
+/// What to import from the source before a client writes to a key.
 #[derive(Clone, Copy)]
 pub enum CopyUp<'a> {
     /// The key's current version.
     Current,
     /// All versions of the key.
     All,
-    /// The source's latest tags and lock for the imported version with this id, or for the current
-    /// version.
+    /// The source's latest tags and lock (together, the labels) for the imported version with this
+    /// id, or for the current version.
     Labels(Option<&'a str>),
-    /// Records that clients have seen the version with this id, or the current version.
+    /// Copies no data. Records the tags and lock of the version with this id, or of the current
+    /// version, before a client changes it. Later merges with the source start from that record.
     Seen(Option<&'a str>),
-    /// Deletes made at the source. The data of the local copies that they remove is kept in another
-    /// bucket.
+    /// The deletes that were made at the source. If one removes a local copy, the data of that copy
+    /// is kept in another bucket.
     Deletes,
     /// Like `Deletes`, but before a write that replaces the object anyway, so no data is kept.
     DeletesBeforeReplace,
@@ -48,7 +49,8 @@ pub enum CopyUp<'a> {
 
 /// The result of a lookup at an import's source.
 pub enum SourceLookup {
-    /// The local metadata is authoritative. The caller must query it afterwards.
+    /// The local metadata is authoritative for this key, so the caller must look it up there, after
+    /// this call.
     Here,
     /// The source has this version.
     Found(Box<LookupResult>),
@@ -129,7 +131,7 @@ impl Gateway {
 }
 
 impl Handler {
-    /// Imports the versions that the metadata commands of these writes depend on.
+    /// Imports the versions that these writes need to find in the local metadata.
     pub(super) async fn import_before(
         &self,
         name: &BucketName,

@@ -8,8 +8,8 @@
 //! that a client's disconnect never cancels it halfway. After a disconnect, the metadata rejects
 //! the write's command, and the task deletes the data.
 //!
-//! The gateway does not address storage nodes directly. It deletes a blob's fragments only after
-//! ensuring that the blob can never be published.
+//! The gateway does not address storage nodes directly. It deletes the data of a failed write only
+//! after ensuring that this data can never be committed.
 
 mod acl;
 mod bucket;
@@ -179,7 +179,8 @@ impl Gateway {
         self.compatibility.minio
     }
 
-    /// Sets the source through which buckets are read while they are being imported.
+    /// Sets the access to other S3 services, from which a bucket's objects are read while it is
+    /// being imported.
     #[must_use]
     pub fn with_import_source(mut self, source: Arc<dyn import::ImportSource>) -> Self {
         Arc::make_mut(&mut self.state).import_source = Some(source);

@@ -1,7 +1,7 @@
 //! Object Lock: a bucket's default retention, and the retention and legal hold of versions.
 //!
-//! A requested lock is validated before the body is read. The metadata decides, under the key's
-//! lock, whether a locked version may be deleted or its lock weakened.
+//! A requested lock is validated before the body is read. The metadata decides whether a locked
+//! version may be deleted or its lock weakened, while it holds the database lock on the key.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{PutLegalHold, PutRetention};

@@ -133,8 +133,9 @@ impl Handler {
         })
     }
 
-    /// Commits the metadata of an object whose bytes are durable. In an atomic group it is only
-    /// staged, and a replica or an imported version keeps its identity.
+    /// Commits the metadata of an object whose bytes are durable. In an atomic group, the object
+    /// stays invisible until the group is committed. A replica or an imported version keeps its
+    /// original version id, time and ETag.
     pub(super) async fn commit_object(&self, put: PutObject) -> Result<Published, MetadataError> {
         match &self.mode {
             WriteMode::Direct => {

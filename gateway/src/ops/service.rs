@@ -44,9 +44,10 @@ macro_rules! run {
         let _cancel_on_drop = disconnected.clone().drop_guard();
         // Box the future immediately. It takes many kilobytes, which each move would copy.
         let work = Box::pin(async move {
-            // Copy the keys from the base of a fork or the source of an import. A disconnect does
-            // not cancel this step. It changes no content, and a long copy must finish for the
-            // client's retry to succeed.
+            // If the bucket is a fork (a writable clone) or is being imported, first copy the
+            // affected objects from its snapshot or source. A disconnect does not cancel this step.
+            // It changes no visible content, and a long copy must finish for the client's retry to
+            // succeed.
             handler.inherit($input.changed_keys()).await?;
             handler.abandon_when(disconnected);
             handler.$method($input $(, $body)?).await

@@ -85,7 +85,8 @@ impl Gateway {
     }
 
     /// Returns a handle that acts as the bucket's owner, and the bucket's current settings. Fails
-    /// with `NoSuchBucket` also if the name now belongs to another bucket.
+    /// with `NoSuchBucket` if the bucket is missing, or if the name now belongs to a bucket with
+    /// another id.
     #[boxed]
     pub async fn as_owner(
         &self,
@@ -173,14 +174,14 @@ fn with_statement(error: S3Error) -> S3Error {
 }
 
 impl Owner {
-    /// Makes the written version take the identity of a version in another store.
+    /// Makes the written version keep the version id, time and ETag that it has in another store.
     #[must_use]
     pub fn with_foreign(mut self, foreign: Foreign) -> Self {
         self.handler.mode = WriteMode::Foreign(Arc::new(foreign));
         self
     }
 
-    /// Fails if the bucket is confined to other regions.
+    /// Fails if the bucket's data may not be stored in this region.
     pub fn check_region(&self, bucket: &Bucket) -> Result<(), S3Error> {
         self.handler.check_region(bucket)
     }

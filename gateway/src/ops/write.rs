@@ -4,10 +4,11 @@
 //! *commit mode* says which regions must have it before the response. If that can't be met, the
 //! write fails with a 503 that names the region. It never falls back to a weaker mode.
 //!
-//! A body that fails validation is never stored. If a body is stored but its commit is rejected,
-//! its fragments are deleted in two steps. First the blob's id is *condemned*: it is inserted into
-//! the table that publishing also inserts into, so that the blob can never be published. Only then
-//! are the fragments deleted. If the outcome of a commit is unknown, nothing is deleted.
+//! A body that fails validation is never stored. To publish a blob is to commit it to the metadata.
+//! If that commit is rejected, the fragments are deleted in two steps. First the blob's id is
+//! *condemned*: it is inserted into the table of blob ids, so that a later attempt to publish it
+//! conflicts. Only then are the fragments deleted. If the outcome of a commit is unknown, nothing
+//! is deleted.
 //!
 //! The *inventory*, a daily comparison of the drives with the metadata, finds the fragments that a
 //! crash leaves behind and those that the write did not report.
@@ -59,8 +60,9 @@ pub(super) struct Unpublished {
 }
 
 impl Unpublished {
-    /// Collects all fragments that a write may have left: those that it completed, those that slow
-    /// drives were still writing (its debts), and those whose drive failed at the end (its strays).
+    /// Collects all fragments that a write may have left on the drives. The write's `receipt` lists
+    /// the completed fragments, the `debts` (here, fragments that slow drives were still writing),
+    /// and the `strays` (fragments whose drive failed at the end).
     pub(super) fn of(receipt: &Receipt) -> Self {
         let location = BlobLocation {
             blob: receipt.blob,
@@ -91,7 +93,8 @@ impl Unpublished {
         self
     }
 
-    /// Collects the fragments of a write that lost its quorum at the end.
+    /// Collects the fragments of a write that failed at the end because too few drives stored
+    /// theirs.
     pub(super) fn left_by(lost: &QuorumLost) -> Option<Self> {
         let (_, first) = lost.left.first()?;
         Some(Self {

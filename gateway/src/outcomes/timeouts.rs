@@ -37,7 +37,8 @@ pub(crate) struct TimeoutWatch<'o> {
 }
 
 impl Outcomes {
-    /// Starts watching a request. The request must be served from the returned body.
+    /// Starts watching a request. Returns a wrapped body, which the caller must read in place of
+    /// `body`.
     pub(crate) fn watch<'o>(
         &'o self,
         head: &'o Parts,
@@ -84,8 +85,8 @@ impl Drop for TimeoutWatch<'_> {
             .as_ref()
             .map_or(Some(self.began), |it| *it.lock());
         let waited = since.map_or(Duration::ZERO, |it| it.elapsed());
-        // A session token, a storage class or a commit mode lets a client choose to wait for
-        // another region. Such a wait is not the store's fault.
+        // A read-your-writes session token, a storage class or a commit mode lets a client choose
+        // to wait for another region. Such a wait is not the store's fault.
         if waited >= LONG_WAIT
             && !self.head.headers.contains_key(SESSION)
             && !chooses_placement(self.head)

@@ -52,7 +52,7 @@ impl Default for BodyBufferBudget {
     }
 }
 
-/// How an operation uses the cache.
+/// How an operation uses the cache of request contexts.
 #[derive(Clone, Copy)]
 struct CachePolicy {
     usage: CacheUse,
@@ -87,7 +87,7 @@ impl CachePolicy {
 struct Attempt<'p> {
     pipeline: Pipeline,
     metadata: Metadata,
-    /// One permit for each byte of the body's copy.
+    /// The memory reservation for the buffered body, with one permit for each byte.
     copy: SemaphorePermit<'p>,
 }
 
@@ -154,7 +154,7 @@ impl Pipeline {
         let result = self
             .run_with_cached_context(head, addressing, route, body, id, plan)
             .await;
-        // The request may have waited through a failover.
+        // A database failover may have happened while the request ran.
         if let Some(store) = &self.local_store
             && store.leader().hold() == Some(Hold::Promoted)
         {

@@ -137,8 +137,8 @@ async fn post_object(mut invocation: Invocation<'_>, input: PostObjectInput) -> 
     Ok(post::post_object(&input, &put.await?, invocation.location))
 }
 
-/// Runs HeadBucket. If a link sends the replica header, also reports whether the bucket accepts
-/// replicas.
+/// Runs HeadBucket. Another Holdfast store that wants to replicate to the bucket sends the replica
+/// header. The response then also reports whether the bucket accepts replicas.
 async fn head_bucket(invocation: Invocation<'_>, input: HeadBucketInput) -> OperationResult {
     let request = invocation.context;
     let mut response =

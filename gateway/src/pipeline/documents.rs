@@ -23,16 +23,16 @@ use crate::request::Request;
 
 /// Memory per listing entry: the longest key as a row, as an entry and as XML.
 const BYTES_PER_ENTRY: u64 = 4 << 10;
-/// Memory per document byte. Covers the document, its tree, the operation's input, and the rows or
-/// results for its keys or parts.
+/// Memory per document byte. Covers the document, its parse tree, the operation's input, and the
+/// rows or results for its keys or parts.
 const BYTES_PER_DOCUMENT_BYTE: u64 = 6;
-/// Memory per byte of a rules document. Rules are also converted, stored and journaled, and each
-/// step makes a copy.
+/// Memory per byte of a lifecycle or replication configuration. Its rules are also converted,
+/// stored and written to the metadata journal, and each step makes a copy.
 const BYTES_PER_RULES_BYTE: u64 = 32;
 /// Memory to load and serialize the largest rule set.
 const STORED_RULES_BYTES: u64 = 4 << 20;
-/// Maximum size of a response that may wait for memory without a prior reservation. A page of parts
-/// fits.
+/// Maximum size of a response that may wait for memory without a prior reservation. A ListParts
+/// response fits.
 const MAX_WAITING_BYTES: u64 = 384 << 10;
 const UNCHARGED_BYTES: u64 = FEW_KEYS as u64 * BYTES_PER_ENTRY;
 

@@ -37,8 +37,8 @@ pub(super) const FEW_KEYS: usize = 16;
 /// Limit on concurrent listings, and on concurrent batch deletes, of a sole caller. It leaves
 /// SQLite some free readers and queue space.
 const SOLE_CALLER_LIMIT: u32 = 12;
-/// Limit on a caller's concurrent writes per core while others are active. It fills the group
-/// commits without making them slow.
+/// Limit on a caller's concurrent writes per core while other callers are active. It is enough to
+/// fill the metadata's batched transactions without making them slow.
 const WRITES_PER_CORE: u32 = 6;
 /// How long a listing or write keeps its permit while other callers are active. This is several
 /// times its CPU time.
@@ -123,7 +123,8 @@ impl FairQueue {
         }
     }
 
-    /// Refuses a request beyond the listener's limits, unless its caller has few in progress.
+    /// Refuses a request that exceeds the listener's limits, unless its caller has only a few
+    /// requests in progress.
     pub(super) fn admit(&self, head: &Parts, caller: Caller) -> Result<(), S3Error> {
         let Some(admission) = head.extensions.get::<Admission>() else {
             return Ok(());
@@ -223,7 +224,7 @@ mod tests {
     const BUSY: Caller = Caller(7);
     const QUIET: Caller = Caller(8);
 
-    /// Takes all the turns that `caller` can get without waiting for one to end.
+    /// Takes all the permits that `caller` can get without waiting for one to be released.
     async fn take_all(
         turns: &FairQueue,
         caller: Caller,

@@ -202,8 +202,8 @@ impl Pipeline {
         self.service.context(access_key, bucket).await
     }
 
-    /// Loads the context and checks the signature, if there is one. For `usage`, a request with a
-    /// wrong signature is anonymous.
+    /// Loads the context and checks the signature, if there is one. A request with a wrong
+    /// signature is counted in `usage` as anonymous.
     async fn sender(
         &self,
         head: &Parts,

@@ -45,7 +45,7 @@ pub trait LocalStore: Send + Sync + 'static {
     fn reading_from(&self, metadata: Metadata) -> Arc<dyn S3Service>;
 }
 
-/// How one request is served. The default is a strong request outside a session.
+/// How one request is served. The default is a strongly consistent request outside a session.
 #[derive(Default)]
 pub(super) struct ReadPlan {
     /// The read mode of the request or its bucket. `None` for writes.
@@ -95,8 +95,8 @@ impl Pipeline {
         let token = requested.session.or(starts_session);
         let mode = mode.or(token.map(|_| ReadMode::Strong)).filter(|_| is_read);
         let mut view = match mode {
-            // The database is on hold, because it may lack acknowledged data. Send the request to
-            // the leader's path, which applies the hold.
+            // The database may lack acknowledged data, for example after a failover, so it is on
+            // hold. Send the request to the leader's path, which refuses requests during a hold.
             Some(_)
                 if matches!(
                     leader.hold(),
@@ -140,7 +140,7 @@ impl ReadPlan {
 
     /// Serves the request from the local server. Returns `None` if the leader must serve it
     /// instead. That includes local failures: the server may be down, a stale row may refer to data
-    /// that was moved or deleted, or a new session may not have replicated yet.
+    /// that was moved or deleted, or new temporary credentials may not have replicated yet.
     pub(super) async fn run_locally(
         &mut self,
         head: &Parts,
@@ -212,8 +212,8 @@ impl ReadPlan {
         Ok(())
     }
 
-    /// Adds the headers for the session's next token and for how the read was served. A 404 or 412
-    /// also counts as an observed state.
+    /// Adds the headers with the session's next token and with how the read was served. A 404 or
+    /// 412 advances the token too, because it also shows the client a state.
     pub(super) async fn finish(&self, response: &mut Response<ResponseBody>) {
         if !self.is_authorized {
             return;
@@ -226,8 +226,9 @@ impl ReadPlan {
             // The write may have committed despite the error, so the session must continue on the
             // leader.
             Some((token, _)) if has_failed => Some(token.leader_only()),
-            // GetObjects reads most objects after these headers are sent, so no log position is
-            // known to cover what the client will see. The token gets none.
+            // GetObjects reads most objects after these headers are sent, so no position in the
+            // database's write-ahead log is known to cover what the client will see. The token
+            // therefore has no position.
             Some((token, _)) if self.is_get_objects => Some(SessionToken {
                 position: None,
                 xid_horizon: view.map_or(token.xid_horizon, |_| u64::MAX),

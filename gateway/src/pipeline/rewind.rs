@@ -1,4 +1,5 @@
-//! A request body that can be read a second time, for a request whose cached context turns out to be stale.
+//! A request body that can be read a second time, for a request that must be run again: its cached
+//! permissions were stale, or the local database server failed.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -29,8 +29,9 @@ use tracing::Instrument as _;
 use super::Pipeline;
 use crate::ops::may_have_taken_effect;
 
-/// The longest time by which a client's uploads may be read out of order. A request that arrives
-/// within this time after its connection was accepted counts as having begun at the accept.
+/// The longest time by which the server may read one client's uploads out of order. A request that
+/// arrives within this time after its connection was accepted counts as having begun when the
+/// connection was accepted.
 const MAX_REORDERING: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent uploads. Others wait on their open connections, because an encoder

@@ -3,7 +3,8 @@
 //!
 //! A complete request can sit unread in the socket's buffers while its client already waits for the
 //! response. The wait therefore starts with the request, not when its last byte is read. Only time
-//! in which the client was evidently still sending is excluded.
+//! in which the client was evidently still sending is excluded. A wait during which this process
+//! was frozen, as in a paused container, is never excluded.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -20,7 +21,8 @@ use super::{Arrival, InternalBody};
 /// An upper bound on the data buffered between a client and the gateway.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
 
-/// Attaches a timer to a write. The request must be served from the returned body.
+/// Attaches a timer to a write. Returns a wrapped body, which the caller must read in place of
+/// `body`.
 pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody {
     if head.method.is_safe() {
         return body;
@@ -28,8 +30,9 @@ pub(super) fn start_timer(head: &mut Parts, body: InternalBody) -> InternalBody 
     let now = Instant::now();
     let streamed = head.extensions.get().map(Arrival::began);
     let unread = head.extensions.get::<ArrivedAt>().map(|it| it.0);
-    // An upload of unknown length starts its timer at the time by which the gateway orders such
-    // uploads, usually when its connection was accepted. Its client would not notice a rejection.
+    // For an upload of unknown length, the timer starts at the time that orders it among the writes
+    // of its key. That is usually when its connection was accepted. Such a client does not wait for
+    // the response, so it would not notice a rejection.
     let timer = RequestTimer::new(streamed.or(unread).unwrap_or(now));
     head.extensions.insert(timer.clone());
     if body.is_end_stream() {
@@ -48,8 +51,8 @@ struct TimedBody {
     timer: RequestTimer,
     /// When the body began waiting for the client.
     pending_since: Option<Instant>,
-    /// A point in time, and the number of bytes read since then. Once those exceed what the buffers
-    /// can hold, the client must still have been sending at that time.
+    /// A point in time, and the number of bytes read since then. Once that number exceeds what the
+    /// buffers can hold, the client must still have been sending at that time.
     checkpoint: (Instant, usize),
 }
 

@@ -216,7 +216,8 @@ impl Meters {
         self.account.is_none() && self.key.is_none() && self.bucket.is_none()
     }
 
-    /// Charges a provisionally admitted request, once. Requests that overlap may overdraw the limit.
+    /// Charges a provisionally admitted request, at most once. Concurrent requests of this kind may
+    /// together overdraw the limit.
     pub(crate) fn confirm(&self, now: Instant) {
         let confirmed = self.confirmed.as_ref();
         if confirmed.is_none_or(|it| it.swap(true, Ordering::Relaxed)) {

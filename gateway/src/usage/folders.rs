@@ -1,7 +1,9 @@
-//! Notes the first read of each top-level folder on each day.
+//! Records the first read of each top-level folder on each day, so that usage reports can show when
+//! a folder was last read.
 //!
-//! Only reads of existing objects count, so clients can't invent folders. A read beyond the limits
-//! is noted as [`UNRECORDED`], and reports then say that the bucket's older days are uncertain.
+//! Only reads of existing objects count, so clients can't invent folders. A read that exceeds the
+//! limits on the number of folders or the length of a name is recorded under the name
+//! [`UNRECORDED`]. Reports then say that the earlier last-read days in that bucket are uncertain.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -15,7 +17,8 @@ use parking_lot::RwLock;
 use crate::access::Object;
 use crate::request::Request;
 
-/// Maximum number of folders of all buckets on one day, and of unsaved ones.
+/// Maximum number of folders, over all buckets, that are recorded on one day. Also limits the
+/// unsaved records.
 const MAX_TOTAL: usize = 200_000;
 const MAX_NAME_LEN: usize = 255;
 
@@ -28,13 +31,14 @@ pub(super) struct FolderReads {
 #[derive(Debug, Default)]
 struct Table {
     day_ms: u64,
-    /// Hashes of the bucket, the folder and the day.
+    /// The reads that were recorded on this day, as hashes of the bucket, the folder and the day.
     seen: HashSet<u64>,
     seen_per_bucket: HashMap<BucketId, usize>,
     unsaved: Vec<FolderRead>,
 }
 
-/// Notes that a client was allowed to use an existing object, if its operation reads the content.
+/// Records a read of the object's folder if the request's operation reads content. Called once a
+/// client has been granted access to an existing object.
 pub(crate) fn record_read(request: &Request, object: Object<'_>) {
     if let Some(usage) = &request.usage
         && let GetObject | GetObjects | CopyObject | UploadPartCopy = request.facts.operation()

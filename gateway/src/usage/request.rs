@@ -19,7 +19,8 @@ use super::traffic::{Count, Counters};
 pub(crate) struct RequestUsage {
     /// `None` while the request has neither a valid signature nor an existing bucket.
     counters: Option<Arc<Counters>>,
-    /// The bytes of the upload that are counted. A second attempt reads them again.
+    /// The number of upload bytes counted so far. A second attempt reads them again, and must not
+    /// count them twice.
     received: Option<Arc<AtomicU64>>,
 }
 

@@ -1,7 +1,8 @@
 //! The counters of each combination of account, bucket and caller.
 //!
 //! The table keeps the combinations of one day, so its limits also bound the rows that this process
-//! adds to the metadata. Beyond them names are replaced by [`OTHERS`], and the sums stay exact.
+//! adds to the metadata. Once a limit is reached, further callers or buckets are counted under the
+//! name [`OTHERS`], so the sums stay exact.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -13,11 +14,12 @@ use holdfast_metadata::usage::{Consumer, TrafficCounts};
 use holdfast_model::usage::start_of_day;
 use parking_lot::RwLock;
 
-/// Maximum number of combinations of one account that name their caller. As many again name only
-/// their bucket.
+/// Maximum number of rows per account that name both bucket and caller. The same number of further
+/// rows may name only the bucket.
 pub(super) const MAX_PER_ACCOUNT: usize = 10_000;
 const OTHERS: &str = "(others)";
-/// A provider chooses the name of a federated user.
+/// Length limit for a user's name, because an identity provider chooses the names of federated
+/// users.
 const MAX_NAME_CHARS: usize = 128;
 
 /// An index into [`TrafficCounts`].
@@ -52,7 +54,7 @@ struct Table {
     rows_per_account: HashMap<AccountId, usize>,
 }
 
-/// A caller as usage names it. A session counts for its user or its role.
+/// The name under which a caller's usage is counted. A session counts for its user or its role.
 #[derive(Clone, Copy, Default, Hash)]
 struct CallerName<'a> {
     /// Set if the caller's account does not own the bucket.
@@ -74,7 +76,8 @@ impl Counters {
 }
 
 impl Traffic {
-    /// Returns the counters for a request that `account` pays. `bucket` is empty if there is none.
+    /// Returns the counters for a request that is charged to `account`. `bucket` is empty if the
+    /// request has none.
     pub(super) fn counters(
         &self,
         account: &Account,
@@ -116,7 +119,8 @@ impl Traffic {
         let day_ms = start_of_day(now_ms);
         let is_new_day = std::mem::replace(&mut table.day_ms, day_ms) != day_ms;
         table.rows.retain(|_, row| {
-            // Check this first. A request that ends later may still add to the row.
+            // Check that no request holds the row before its counts are taken. Otherwise a request
+            // could add to it and end between the two steps, and those counts would be lost.
             let is_removed = is_new_day && Arc::get_mut(row).is_some();
             let counts = (row.counts.each_ref()).map(|it| it.swap(0, Ordering::Relaxed));
             if counts != TrafficCounts::default() {
@@ -139,7 +143,8 @@ impl<'a> CallerName<'a> {
         let Some(caller) = caller else {
             return Self::unnamed("anonymous");
         };
-        // The key with which a role was assumed may be another account's.
+        // Don't name the key with which a role was assumed, because it may belong to another
+        // account.
         let access_key = caller.permanent_key().filter(|_| !caller.is_assumed());
         Self {
             guest_account: Some(caller.account.id).filter(|it| *it != payer),

@@ -92,7 +92,7 @@ impl Client<'_> {
         let set: KeySet = self
             .get(settings.keys_url.as_ref().unwrap_or(&found.jwks_uri))
             .await?;
-        // A key of an unknown kind must not hide the others.
+        // Skip keys of an unknown type, so that the other keys stay usable.
         let keys = set
             .keys
             .into_iter()

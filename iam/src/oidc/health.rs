@@ -37,9 +37,9 @@ pub enum Watched {
     /// All providers, for a gateway.
     #[default]
     All,
-    /// For a worker, which serves the admin API and verifies no tokens. It tests a provider only
-    /// when an administrator saves it through that API. It keeps a failure for six minutes, by when
-    /// the gateways have tested the provider themselves.
+    /// Only providers that an administrator has just saved. This is for a worker, the process that
+    /// serves the admin API and verifies no tokens. It keeps a failure for six minutes, by when the
+    /// gateways have tested the provider themselves.
     RecentlySet,
 }
 

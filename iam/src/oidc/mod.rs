@@ -1,7 +1,9 @@
-//! OpenID Connect: a provider's endpoints and signing keys, the verification of its tokens, and the code flow.
+//! OpenID Connect: a provider's endpoints and signing keys, the verification of its tokens, and the
+//! authorization code flow.
 //!
-//! Keys are fetched every five minutes, and again when none of them verifies a token. So a new key works at once, and a
-//! withdrawn one stops within five minutes. If the provider is unreachable, known keys are used for another hour.
+//! Keys are fetched every five minutes, and again when none of them verifies a token. So a new key
+//! works at once, and a withdrawn one stops working within five minutes. If the provider is
+//! unreachable, the cached keys are used for another hour.
 //!
 //! Source: OpenID Connect Core 1.0 (3.1) and Discovery 1.0, and RFC 7636.
 
@@ -160,7 +162,8 @@ impl Issuers {
         })
     }
 
-    /// Adds the claims of the userinfo endpoint. If that fails, all claims that the token lacks are unknown.
+    /// Adds the claims of the userinfo endpoint. If that fails, the claims that the token lacks
+    /// count as unknown instead of absent, so a policy's Deny that tests them applies.
     pub(crate) async fn add_userinfo(
         &self,
         provider: &OidcProvider,

@@ -15,7 +15,7 @@ use crate::{Session, limits};
 
 const BUCKETS_PER_READ: usize = 500;
 
-/// How a change alters what policies see of a principal.
+/// How a change alters the ARNs, ids and condition keys by which policies identify a principal.
 #[derive(Debug)]
 pub(crate) struct Subject {
     /// ARNs and ids that name the principal after the change.
@@ -47,8 +47,8 @@ impl Session {
         self.check_trust_policies(subject).await
     }
 
-    /// Rejects a change that affects any trust policy. A role can assume further roles, so
-    /// comparing permissions would not be enough.
+    /// Rejects a change that affects any trust policy. Comparing the caller's permissions with the
+    /// role's would not be enough, because a role can assume further roles.
     async fn check_trust_policies(&self, subject: &Subject) -> Result<()> {
         let roles =
             self.metadata()

@@ -73,8 +73,8 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Finds a grant to the sender. A grant to the sender's account counts only if `named` is
-    /// `ByAccount`, which the caller passes for a sender outside the owner's account.
+    /// Finds a grant to the request's sender. A grant to the sender's account counts only if
+    /// `named` is `ByAccount`, which is used for a sender outside the owner's account.
     pub(super) fn allow(
         &self,
         right: Option<AclRight>,

@@ -35,8 +35,8 @@ const OPENED_READS: [(&str, Extent); 4] = [
     ("s3:ListBucket", Extent::Exact),
     ("s3:ListBucketVersions", Extent::Exact),
 ];
-/// Actions that change an object's tags or ACL, and could so make it readable. They are denied on
-/// an existing object if a base denies the caller reading it.
+/// Actions that change an object's tags or ACL, and so could make it readable. They are denied on
+/// an existing object if the caller is denied reading that object in a base.
 pub(super) const OPENS_OBJECT: [&str; 6] = [
     "s3:PutObjectTagging",
     "s3:PutObjectVersionTagging",
@@ -73,8 +73,8 @@ impl Conditions for AnyRead<'_> {
 
 impl Search<'_> {
     /// Whether a statement that matches the fork also matches its bases. Only an Allow with
-    /// `NotResource` can fail this test. If it excludes a read of a base, it allows neither the
-    /// same read of the fork nor making the fork public.
+    /// `NotResource` can fail this test. If such an Allow excludes a read of a base, it does not
+    /// allow the same read of the fork, nor making the fork public.
     pub(super) fn includes_bases(&self, statement: &Statement, values: &dyn Conditions) -> Truth {
         if statement.effect == Effect::Deny || !statement.resources.is_negated {
             return Truth::Yes;

@@ -49,8 +49,8 @@ fn lists_only_the_owner(bucket: &BucketAccess, requested: &AclRequest) -> bool {
             && grant.grantee == RequestedGrantee::Id(bucket.owner.canonical_id.clone())))
 }
 
-/// Returns the owner and ACL to store. Nothing is stored for a private object of the bucket's
-/// owner, so older releases read it correctly.
+/// Returns the owner and ACL to store. Nothing is stored for the default, a private object of the
+/// bucket's owner, so that older releases can still read such an object correctly.
 pub(super) fn stored_object_access(
     bucket: &BucketAccess,
     owner: &Account,

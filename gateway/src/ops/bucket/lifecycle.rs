@@ -96,7 +96,8 @@ impl Handler {
         Ok(PolicyWarnings(warnings))
     }
 
-    /// Refuses unknown classes. Returns a warning for each of AWS's classes that has no policy.
+    /// Rejects transitions to unknown storage classes. Returns a warning for each AWS storage class
+    /// that has no storage policy here.
     async fn check_transition_classes(
         &self,
         input: &PutBucketLifecycleInput,

@@ -20,9 +20,9 @@ impl Handler {
         &self,
         input: PutBucketNotificationConfigurationInput,
     ) -> Result<PolicyWarnings, S3Error> {
-        // Webhooks are the operator's, so the buckets of other accounts get rules only through the
-        // admin API. Check this before the webhook names, so that other accounts can't discover
-        // which webhooks exist.
+        // Webhooks belong to the first account (the operator's). Buckets of other accounts get
+        // rules only through the admin API. Check this before the webhook names, so that other
+        // accounts can't discover which webhooks exist.
         if let Some(rule) = input.configuration.rules().first()
             && !self.request.is_internal
         {
@@ -70,7 +70,7 @@ impl Handler {
         Ok(NotificationConfiguration::from_stored(shown))
     }
 
-    /// Authorizes the rules, and sets their authors.
+    /// Authorizes the rules, and records in each rule who saved it (its `author`).
     async fn authorize_events(
         &self,
         name: &BucketName,

@@ -27,9 +27,9 @@ impl Handler {
             reader: self.request.identity(),
         };
         let facts = checker.facts(&policy).await.map_err(metadata_failure)?;
-        // Reject a new Deny that can never match, except in an import. An imported policy is
-        // already in effect at its source, and rejecting it would also drop its valid Deny
-        // statements.
+        // Reject a new Deny statement that can never match. A policy that is imported from another
+        // S3 service is exempt: it is already in effect there, and rejecting it would also drop its
+        // valid Deny statements.
         if !self.request.is_internal {
             let checked = policy.check_new_denies(bucket.access.policy.as_deref(), &facts);
             checked

@@ -91,9 +91,9 @@ impl Handler {
 
     /// Deletes a public access block or ownership controls.
     ///
-    /// A limited key from `holdfast admin key create` must not be able to weaken a bucket's
-    /// protection, which it could not do before release 0.6.0 either. So its request only makes the
-    /// setting appear absent, and the default stays in effect.
+    /// A bucket-limited key from `holdfast admin key create` must not be able to weaken a bucket's
+    /// protection. A deletion by such a key therefore only makes the setting appear absent, and the
+    /// default stays in effect.
     async fn delete_safeguard(
         &self,
         input: &BucketInput,

@@ -144,8 +144,8 @@ impl Handler {
         match found.filter(|it| {
             it.bucket.owner == source.bucket.owner && it.bucket.name == destination.bucket
         }) {
-            // A confined bucket accepts writes only in its own regions, and the worker that writes
-            // the replicas can be in any region.
+            // A bucket that is confined to some regions accepts writes only there, but the worker
+            // that writes the replicas can be in any region.
             Some(found) if !found.bucket.regions.is_empty() => Err(S3Error::invalid_request(
                 "Destination bucket must not be confined to regions.",
             )),

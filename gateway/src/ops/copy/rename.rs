@@ -2,9 +2,9 @@
 //! key has changed since.
 //!
 //! No data is read, so an object of any size or encryption can be renamed. The new key may match a
-//! rule that copies data to another region. If the *commit mode* requires that copy before a write
-//! is acknowledged, the rename waits for it. If the new key needs more redundancy, the rename waits
-//! until the object has been re-encoded.
+//! rule that copies data to another region. If the commit mode (which regions must have the data
+//! before a write is acknowledged) requires that copy, the rename waits for it. If the new key
+//! needs more redundancy, the rename waits until the object has been re-encoded.
 
 use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject};
 use holdfast_metadata::model::{Bucket, Detail, OpId};

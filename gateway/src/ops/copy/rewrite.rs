@@ -208,7 +208,7 @@ impl Handler {
     }
 }
 
-/// Presents a part as a version, so that the read path can read its slices.
+/// Presents a part as a version, so that the read path can read its data.
 fn as_version(upload: &Upload, part: &Part) -> Version {
     Version {
         uid: part.uid,

@@ -1,9 +1,9 @@
 //! Decides whether a copy or a rename may reuse stored blobs. They must have the redundancy that a
 //! PUT would give them.
 //!
-//! A blob is *weak* if it has less redundancy than the storage policy requires for the new key. A
-//! copy then rewrites the data. A rename instead asks a background task to re-encode the blob, and
-//! waits.
+//! A blob is underprotected if it has less redundancy than the storage policy requires for the new
+//! key. A copy then rewrites the data. A rename instead queues the blob for re-encoding by a
+//! background task, and waits.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -24,7 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 impl Handler {
-    /// Whether `range` of a version from [`Self::find_to_share`] is protected as `plan` requires, in every region that has it.
+    /// Whether `range` of a version has the redundancy that `plan` requires, in every region that
+    /// stores it. `found` must come from [`Self::find_to_share`].
     pub(crate) async fn is_protected(
         &self,
         plan: &WritePlan,
@@ -45,9 +46,9 @@ impl Handler {
             .is_empty())
     }
 
-    /// Makes sure that a version has the redundancy that `plan` requires. Queues its weak blobs for
-    /// re-encoding, and waits for the result. `owner` describes the object after the rename, which
-    /// determines the new layout.
+    /// Makes sure that a version has the redundancy that `plan` requires. Queues its underprotected
+    /// blobs for re-encoding, and waits for the result. `owner` describes the object after the
+    /// rename, which determines the new layout.
     pub(super) async fn await_protection(
         &self,
         plan: &WritePlan,

@@ -22,8 +22,8 @@ use crate::kms::{Kms, KmsError, KmsKeyName};
 use crate::ops::Handler;
 use crate::ops::error::{Target, unavailable};
 
-/// How long the status reports a failure. A later success does not clear it, because other keys or
-/// key versions may still fail.
+/// How long `holdfast admin status` reports a failure. A later success does not clear it, because
+/// other keys or key versions may still fail.
 const FAILURE_REPORT_TTL: Duration = Duration::from_secs(300);
 
 impl Handler {
@@ -132,8 +132,9 @@ impl Handler {
         Ok(())
     }
 
-    /// Authorizes reading an object that is still at an import's source, against the KMS key that
-    /// it will get on import.
+    /// Authorizes a read of an object whose data is still in the S3 service that the bucket is
+    /// being imported from. The caller needs permission for the KMS key that the object will get on
+    /// import.
     pub(super) fn authorize_default_key(
         &self,
         version: &Version,

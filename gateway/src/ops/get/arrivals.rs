@@ -42,8 +42,8 @@ impl Arrivals {
         self.lookup.is_none() && offset >= self.next_byte && Instant::now() >= self.next_time
     }
 
-    /// Starts a lookup for the beginning of `rest`. `None` ends the lookups, because all remaining
-    /// data is in this region.
+    /// Starts a lookup of the first slices in `rest`, the range that is still to be read from
+    /// another region. `None` ends the lookups, because all remaining data is in this region.
     pub(super) fn look_up(&mut self, metadata: &Metadata, version: Uuid, rest: Option<Range<u64>>) {
         let Some(rest) = rest else {
             self.next_byte = u64::MAX;

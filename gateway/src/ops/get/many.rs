@@ -73,7 +73,7 @@ enum Plan {
 }
 
 impl Plan {
-    /// Streamed with GetObject, and never buffered.
+    /// The plan for an object that is streamed with GetObject, and never buffered.
     const STREAM: Self = Self::Get { len: u64::MAX };
 
     fn memory_bytes(&self) -> u64 {
@@ -243,8 +243,8 @@ impl Batch {
             let listed = Object::named(bucket, &self.bucket, &object.key, None);
             let row = found.get(&object.key);
             let allowed = match row {
-                // The lookup did not resolve this key. It is left to GetObject, which authorizes
-                // the version that it finds.
+                // The lookup did not resolve this key. The key is left to GetObject, which
+                // authorizes the version that it finds.
                 None => access::authorize_listed(request, OperationKind::GetObject, listed),
                 Some(None) => access::authorize_missing(request, listed),
                 Some(Some(row)) => access::authorize_version(request, listed, &row.0),

@@ -1,9 +1,9 @@
 //! Shares the slice maps of large versions between their readers. A *slice* is a range of a stored
 //! blob, and a version's *map* lists its slices with the drives that hold them.
 //!
-//! A map may be stale, like the slices of any long read. A reader that finds a blob moved looks it
-//! up again. While a reader holds the map, it survives both the deletion of its version and a
-//! database outage.
+//! A map may be stale, like the slices of any long read. If a reader finds that a blob has moved,
+//! it looks the blob up again. A map that a reader holds stays usable even if its version is
+//! deleted or the database is down.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -176,7 +176,8 @@ impl SharedMap {
 }
 
 /// Slices in order. The values that many slices share are stored once and referred to by number,
-/// which takes a third of the memory. A *shape* is the region, generation and layout of a blob.
+/// which takes a third of the memory. `shapes` holds the distinct combinations of region, placement
+/// generation and layout.
 #[derive(Default)]
 struct CompactSlices {
     all: Vec<CompactSlice>,

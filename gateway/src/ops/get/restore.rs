@@ -1,7 +1,8 @@
-//! RestoreObject. Objects with an archive storage class are always readable here. They count as
-//! already restored, for which AWS returns 200.
+//! RestoreObject. Holdfast can always read objects with an archive storage class. They count as
+//! already restored, so the response is 200, as on AWS.
 //!
-//! An object that is still at the source of an import has the state that the source reports.
+//! While a bucket is being imported from another S3 service, an object that has not been copied yet
+//! has the restore state that this service reports.
 
 use holdfast_metadata::model::Version;
 use holdfast_metadata::objects::foreign::VersionLocation;

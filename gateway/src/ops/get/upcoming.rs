@@ -122,7 +122,8 @@ impl SliceQueue {
         })
     }
 
-    /// Whether the read-ahead from byte `offset` of the object reaches a slice that was not announced.
+    /// Whether the read-ahead from byte `offset` of the object reaches a slice that is not
+    /// announced yet.
     pub(super) fn is_reached(&self, gateway: &Handler, offset: u64) -> bool {
         let next = self.unannounced.front();
         next.is_some_and(|it| it.start < offset + gateway.blobs.read_ahead_bytes())

@@ -114,8 +114,8 @@ impl Handler {
             .await
     }
 
-    /// Like `find`, for a write that reuses the version's data. In a single-region store, also
-    /// returns the first slice.
+    /// Like `find`, for a copy or rename that reuses the version's data. In a single-region store,
+    /// also returns the first slice.
     pub(crate) async fn find_to_share(
         &self,
         bucket_name: &BucketName,
@@ -127,7 +127,8 @@ impl Handler {
             .await
     }
 
-    /// Like `find`, but also returns the slice that contains byte `at`.
+    /// Like `find`, but also returns the slice that contains byte `at`. A negative `at` counts from
+    /// the end.
     async fn find_with(
         &self,
         bucket_name: &BucketName,
@@ -357,8 +358,9 @@ fn with_freshness(
     error
 }
 
-/// Returns the checksum to send with a part. That is the part's own if the object's is composite,
-/// and the object's if the part is the whole object.
+/// Returns the checksum to send with a part. If the object's checksum is composite, this is the
+/// part's checksum. Otherwise it is the object's checksum, but only if the part is the whole
+/// object.
 fn checksum_of_part(
     head: &ObjectHead,
     part: &ObjectPart,

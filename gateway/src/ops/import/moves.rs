@@ -1,9 +1,10 @@
 //! Guards copies and renames in a bucket that is imported from another S3 service (the *source*),
 //! or that has a *mirror*, which sends its changes back there.
 //!
-//! A client that moves an object deletes its old key next. The mirror then deletes that key at the
-//! source, and the import no longer compares it. If the local copy were damaged, the only good copy
-//! would be lost. So the move is allowed only if the local data is readable.
+//! A client that moves an object copies it and then deletes the old key. The mirror then deletes
+//! that key at the source, and the import no longer compares it with the source. If the local copy
+//! were damaged, the only good copy would be lost. So a copy or rename is allowed only if the local
+//! data is readable.
 
 use futures::{FutureExt, TryStreamExt};
 use holdfast_metadata::model::{Bucket, Encryption, Version};

@@ -60,8 +60,8 @@ fn shown(bucket: &BucketAccess, page: UploadPage) -> Result<ListMultipartUploads
     };
     for entry in page.entries {
         match entry {
-            // Hide the uploads of an import, because some clients resume any upload that they find
-            // for their key.
+            // Hide the uploads that an import from another S3 service has opened, because some
+            // clients resume any upload that they find for their key.
             FoundEntry::Upload(upload)
                 if upload.attributes.provenance == Some(Provenance::Import) => {}
             FoundEntry::Upload(upload) => output.uploads.push(upload_entry(bucket, upload)?),

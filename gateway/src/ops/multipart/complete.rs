@@ -50,8 +50,8 @@ impl Handler {
             let (upload, stored) = found.map_err(|e| target.error(e))?;
             match &upload.state {
                 UploadState::Open => {}
-                // A request counts as a retry only if it names the same atomic group as the
-                // original, or both name none.
+                // A request counts as a retry only if it names the same atomic group (a set of
+                // writes that become visible together) as the original, or if both name none.
                 UploadState::Completed(outcome) if outcome.group == self.mode.group() => {
                     if let Some(group) = self.mode.group() {
                         // The group may have been aborted since, which discards the object.

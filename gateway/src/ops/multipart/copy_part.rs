@@ -31,7 +31,8 @@ use crate::ops::error::{Target, provoked};
 use crate::ops::get::version::FoundObject;
 use crate::ops::{Handler, convert};
 
-/// Maximum number of attempts if the source disappears between the lookup and the command.
+/// Maximum number of attempts if the source is replaced or deleted between its lookup and the
+/// commit of the part.
 const ATTEMPTS: u32 = 3;
 
 /// A copied part may share this many slices of its source, plus one for each `MIN_MEAN_SLICE_BYTES`

@@ -51,7 +51,8 @@ impl Handler {
             checksum: input.checksum.map(convert::stored_upload_checksum),
             lock: convert::stored_lock(input.lock),
         };
-        // Reject an unsatisfiable commit mode before any part is sent.
+        // Fail before any part is sent if the request requires copies in more regions than the
+        // object will be replicated to.
         let object = Candidate {
             sizes: 0..=u64::MAX,
             ..Candidate::new(&command.key, &command.attributes, 0)
@@ -103,8 +104,8 @@ impl Handler {
         upload: &Upload,
     ) -> Result<(), S3Error> {
         let context = self.bucket_context(bucket).await?;
-        // A limited key, or a session with a session policy, may have fewer permissions than the
-        // key that began the upload.
+        // An access key that is limited to some buckets, or a session with a session policy, may
+        // have fewer permissions than the key that began the upload.
         let caller = self.request.identity().filter(|it| it.key_limit.is_none());
         if caller.is_some()
             && owners::initiator(&context.access, caller) == upload.attributes.initiator

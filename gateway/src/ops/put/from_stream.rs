@@ -55,7 +55,7 @@ pub(crate) struct Parts<'a> {
 
 impl Gateway {
     /// Returns a bucket of the first account (the operator's), and creates it if it is missing.
-    /// `request` must be internal.
+    /// `request` must be one that the server itself makes, not a client's.
     ///
     /// # Errors
     /// `AccessDenied` if another account owns the bucket, and the errors of CreateBucket.

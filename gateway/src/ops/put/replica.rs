@@ -26,8 +26,9 @@ use crate::ops::{Handler, convert};
 
 const MAX_FIELD_LEN: usize = 128;
 
-/// Returns the id of a version's replica in a Holdfast store. Null and imported versions get an id
-/// in Holdfast's own format.
+/// Returns the version id for a version's replica in a Holdfast store. An id in Holdfast's own
+/// format is kept. The id `null` and the ids of imported versions are replaced by one in that
+/// format.
 pub fn replica_id(version: &Version) -> String {
     match &version.version_id.0 {
         id if convert::is_own_version_id(id) => id.clone(),

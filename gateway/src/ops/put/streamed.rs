@@ -29,8 +29,8 @@ use crate::pipeline::Arrival;
 /// The minimum part size.
 const PART_LEN: usize = 5 << 20;
 
-/// A body up to this length needs no slot. So the small playlists of a live video stream never wait
-/// behind its large segments.
+/// A body up to this length is buffered without taking one of the `SLOTS`. So the small playlists
+/// of a live video stream never wait behind its large segments.
 const SMALL_LEN: usize = 256 << 10;
 
 /// Maximum number of uploads that buffer a part at the same time. Each holds one *slot*. Together

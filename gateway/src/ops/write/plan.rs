@@ -23,9 +23,9 @@ use crate::ops::{Handler, convert};
 /// The storage policy, regions and commit mode of one write.
 #[derive(Debug)]
 pub(crate) struct WritePlan {
-    /// The policy, with only the rules for the object's key.
+    /// The storage policy, reduced to the rules that match the object's key.
     pub(crate) policy: Policy,
-    /// The regions to which the commit mode applies.
+    /// The regions that may count towards the commit mode.
     commit_regions: Vec<Destination>,
     commit: CommitMode,
 }
@@ -91,7 +91,8 @@ impl Handler {
         found.map_err(|error| Target::bucket(bucket).error(error))
     }
 
-    /// Plans the write of an object by its [policies](Handler::policy).
+    /// Plans the write of an object under the [policies](Handler::policy) of its bucket and storage
+    /// class. `self.commit` is the commit mode that the request asks for.
     pub(crate) fn plan(
         &self,
         WritePolicies {
@@ -154,8 +155,8 @@ impl Handler {
 }
 
 impl WritePlan {
-    /// For data that is written in `here`, returns the other eligible regions and how many of them
-    /// must have a copy.
+    /// For new data that is written in the local region `here`, returns the other regions that may
+    /// count towards the commit mode, and how many of them must have a copy.
     pub(crate) fn awaited_regions(&self, here: &Region) -> (Vec<Region>, usize) {
         let others: Vec<Region> = self.regions().filter(|it| it != here).collect();
         let least = match self.commit {
@@ -166,9 +167,9 @@ impl WritePlan {
         (others, least)
     }
 
-    /// Like `awaited_regions`, for data that is already stored in some region. That need not be
-    /// `here`, so `here` is among the regions to wait for. Returns `None` if there is nothing to
-    /// wait for.
+    /// Returns the copies that must exist before a write of already stored data, such as a copy or
+    /// rename, is acknowledged. The data may be missing in the local region `here`, so the count is
+    /// of all regions, not only the other ones. Returns `None` if there is nothing to wait for.
     pub(crate) fn requirement(
         &self,
         bytes: StoredBytes,
@@ -180,8 +181,9 @@ impl WritePlan {
             CommitMode::SemiSync(others) => (usize::from(others) + 1).min(regions.len()),
             CommitMode::Sync => regions.len(),
         };
-        // A semi-synchronous commit needs only a number of copies, in any of several regions. A
-        // copy in `here` then counts too, even if `here` is not among the `commit_regions`.
+        // `SemiSync(n)` needs n + 1 copies, in any regions. If there are that many
+        // `commit_regions`, a copy in `here` counts too, even if `here` is not one of them. With
+        // fewer, each of them needs a copy.
         let has_choice =
             matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < least);
         if has_choice && !regions.contains(here) {

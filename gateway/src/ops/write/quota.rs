@@ -30,7 +30,7 @@ pub(crate) enum WriteTarget<'k> {
 
 impl Handler {
     /// Fails if `len` more bytes would exceed the quota of the bucket or its account, or if the
-    /// bucket's history is full.
+    /// bucket's snapshots and history have reached their size limit.
     pub(crate) async fn check_quota(
         &self,
         bucket: &Bucket,

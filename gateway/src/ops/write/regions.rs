@@ -1,4 +1,5 @@
-//! Waits until the other regions have the stored bytes that a copy, an upload or a group publishes.
+//! Waits until other regions have data that is already stored here or elsewhere, before a copy, a
+//! multipart upload or an atomic group of writes makes it visible.
 //!
 //! The *commit mode* says which regions must have a write before it is acknowledged. Missing copies
 //! are queued for the replication task. If they don't arrive in time, the write fails with a 503
@@ -17,7 +18,7 @@ use crate::ops::Handler;
 use crate::ops::error::{Target, provoked};
 
 impl Handler {
-    /// Fails if the bucket is confined to other regions.
+    /// Fails if the bucket's data may be stored only in other regions.
     pub(crate) fn check_region(&self, bucket: &Bucket) -> Result<(), S3Error> {
         let own = self.metadata.region();
         if bucket.admits(own) {

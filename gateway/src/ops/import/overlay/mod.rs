@@ -17,15 +17,15 @@ use holdfast_s3::name::BucketName;
 /// The layer beneath a bucket's own rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Base {
-    /// A snapshot or another point in a history. The database merges the layers.
+    /// A snapshot, or the state of a bucket at an earlier time. The database merges the layers.
     Snapshot,
     /// The source of an import. The gateway merges the layers.
     Source,
 }
 
 impl Base {
-    /// Returns `None` for the current state of an ordinary bucket. A bucket that is being imported
-    /// has no history.
+    /// Returns `None` for the current state of an ordinary bucket. The two kinds never overlap,
+    /// because a bucket that is being imported has no past states.
     fn of(name: &BucketName, bucket: &Bucket) -> Option<Self> {
         if name.point().is_some() || bucket.mode.is_fork() {
             Some(Self::Snapshot)

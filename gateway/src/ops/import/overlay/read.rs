@@ -1,5 +1,6 @@
-//! Lookups and listings that merge a bucket with its *base*: the snapshot that a fork or a past
-//! state shows, or the S3 service from which the bucket is being imported.
+//! Lookups and listings that merge a bucket's own rows with its base. For a fork (a writable clone
+//! of a bucket) or a past state, the base is a snapshot. For a bucket that is being imported, it is
+//! the S3 service that the import copies from.
 //!
 //! The futures that read a base are boxed, so that they don't enlarge those of ordinary requests.
 
@@ -19,7 +20,8 @@ use crate::ops::error::Target;
 use crate::ops::import::SourceLookup;
 use crate::ops::{Handler, convert};
 
-/// An object, with its only slice if that is known.
+/// An object version. If its data is a single slice (a range of one stored blob), that slice may be
+/// included.
 type Row = Arc<(Version, Option<LocatedSlice>)>;
 
 /// The result of one lookup of many keys.
@@ -38,8 +40,8 @@ impl BatchLookup {
 }
 
 impl Handler {
-    /// Looks up a version or delete marker in the state that `name` addresses, along with the slice
-    /// that contains byte `at`.
+    /// Looks up a version or delete marker, along with the slice that contains byte `at`. `name`
+    /// addresses either the current state of the bucket or a past one.
     pub(crate) async fn find_visible(
         &self,
         (name, bucket): (&BucketName, &Bucket),

@@ -139,10 +139,12 @@ changes!(DeleteObjectsInput => |it| Some((&it.bucket, Keys::Listed(&it.objects))
 changes!(PutObjectTaggingInput, PutObjectAclInput, PutObjectRetentionInput, PutObjectLegalHoldInput
     => |it| Some((&it.object.bucket, Keys::One(KeyWrite::Update(&it.object.key, it.object.version_id.as_ref())))));
 // These operations change no key themselves. An upload changes its key only when it is completed.
-// The keys of an atomic group were copied from the base when its writes were staged.
+// The keys of an atomic group (writes that become visible together) were copied from the base when
+// each write was sent.
 changes!(CreateMultipartUploadInput, UploadPartInput, UploadPartCopyInput, AbortMultipartUploadInput,
     CreateGroupInput, GroupInput => |_| None);
-// A restore changes only keys that were written before, which a fork has copied already.
+// A restore changes only keys that have been written in this bucket. In a fork, those keys were
+// already copied from the base.
 changes!(HistoryInput, HistoryWindowInput => |_| None);
 changes!(BucketInput, CreateBucketInput, DeleteBucketInput, PutBucketAclInput, PutBucketCorsInput,
     PutBucketEncryptionInput, PutBucketLifecycleInput, PutBucketNotificationConfigurationInput,
