@@ -103,9 +103,9 @@ impl Bucket {
         self.regions.is_empty() || self.regions.contains(region)
     }
 
-    /// Returns whether an object in this bucket may share bytes with one in `other`. A bucket that
-    /// is confined to certain regions shares bytes only within itself. Another bucket could later
-    /// be replicated to some other region, and would take the shared bytes there.
+    /// Returns whether an object in this bucket may share bytes with an object in `other`. A bucket
+    /// that is confined to certain regions shares bytes only within itself. Another bucket could
+    /// later be replicated to some other region, and would take the shared bytes there.
     pub fn shares_with(&self, other: &Self) -> bool {
         self.id == other.id || self.regions.is_empty() && other.regions.is_empty()
     }
@@ -125,8 +125,8 @@ pub struct AccessKey {
     pub created_ms: u64,
     /// A disabled key is refused as if it did not exist.
     pub disabled: bool,
-    /// An upper bound on its rights, as a policy document; `None`: it has all rights of its user or
-    /// account.
+    /// An upper bound on the key's rights, as a policy document. With `None`, the key has all
+    /// rights of its user or account.
     pub policy: Option<String>,
     /// Whether it is a root key whose `policy` was given through IAM, and not written by
     /// `admin key create`.
@@ -237,11 +237,11 @@ pub struct Attributes {
     /// Never set on an object.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_have_plain_parts: bool,
-    /// Whether the ETag comes from another store, and so says nothing about the bytes. A copy that
-    /// shares the ETag must keep this flag.
+    /// Whether the ETag comes from another store, and so may not be a digest of the bytes. A copy
+    /// that shares the ETag must keep this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_foreign_etag: bool,
-    /// The origin of a version that no client wrote.
+    /// Set if an import, a replication or a lifecycle rule created the version, and not a client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<crate::objects::foreign::Provenance>,
 }
@@ -276,7 +276,8 @@ impl VersionSelector {
 /// One version of one key: an object or a delete marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// The owner of its slices: unique over all versions of all keys, never reused.
+    /// The internal id that the version's slices refer to. It is unique in the store and never
+    /// reused.
     pub uid: Uuid,
     /// Its bucket.
     pub bucket: BucketId,
@@ -302,7 +303,7 @@ pub struct Version {
     pub attributes: Attributes,
     /// Its object lock.
     pub lock: VersionLock,
-    /// Whether it has rows and bytes in this store.
+    /// Whether the version is in this store, or only at the source of a running import.
     pub location: crate::objects::foreign::VersionLocation,
 }
 
@@ -480,7 +481,7 @@ pub struct ListPage {
 /// A pending repair: a fragment that is missing from, or damaged on, the drive where it should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Debt {
-    /// The fragment, of the generation that its placement has.
+    /// The fragment. Its generation is that of the blob's placement.
     pub fragment: FragmentId,
     /// The drive that should have it, or had it; `None` if none was chosen.
     pub drive: Option<DriveId>,
@@ -547,7 +548,7 @@ pub struct CountedBytes {
 pub struct Reclaimed {
     /// Number of keys examined. More may remain unless this is 0.
     pub examined: u64,
-    /// Number of rows deleted.
+    /// Number of rows deleted from `heads`, the table that has one row per key.
     pub heads: u64,
 }
 

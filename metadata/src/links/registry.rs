@@ -34,7 +34,8 @@ pub async fn links(tx: &mut Tx<'_>, only: Option<&str>) -> Result<Vec<Link>> {
     rows.iter().map(read).collect()
 }
 
-/// Keeps a link from being removed until the transaction ends.
+/// Locks a link's row, so that the link can't be removed until the transaction ends. Fails if there
+/// is no such link.
 pub(crate) async fn hold(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     let row = tx
         .fetch_one(
@@ -49,8 +50,9 @@ pub(crate) async fn hold(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     })
 }
 
-/// Returns the associated data with which a link's secret is encrypted. The secrets of access keys
-/// use the key's id for this. No such id has a space, so the two can't be confused.
+/// Returns the associated data with which a link's secret is encrypted. The secret of an access key
+/// uses the key's id as its associated data. No key id contains a space, so the two can't be
+/// confused.
 fn associated_data(name: &str) -> String {
     format!("link {name}")
 }
@@ -63,7 +65,8 @@ pub(crate) fn open_secret(secrets: &Secrets, link: &Link) -> Option<String> {
         .ok()
 }
 
-/// Returns the links whose secrets can be re-encrypted with `to`, together with those secrets.
+/// Returns the links whose secrets are not yet sealed (encrypted) with the master key `to`, each
+/// with its decrypted secret. Omits a link whose secret can't be decrypted.
 pub(crate) async fn not_sealed_by(
     tx: &mut Tx<'_>,
     secrets: &Secrets,
@@ -106,7 +109,8 @@ pub(crate) async fn put_link(
     })?;
     master_keys::commands::lock_unretired_key(tx, master.id().as_str()).await?;
     // If the address changes, the new service may lack the objects that the old one acknowledged.
-    // So compare all keys of the link's routes again.
+    // So compare all keys again for each route (a bucket's replication to another bucket) that uses
+    // this link.
     if links(tx, Some(&name))
         .await?
         .iter()

@@ -1,8 +1,9 @@
 //! The table `link_routes`. A bucket's routes change under its exclusive lock.
 //!
-//! A *route* replicates one bucket to one other bucket, and a *link* is a registered S3 service at
-//! which that bucket may be. A *plan* is a route's destination and rules. A *comparison* queues all
-//! keys of a route.
+//! A *route* replicates one bucket to one other bucket. The destination may be at a *link*, which
+//! is another S3 service that is registered with this store. A route's `RoutePlan` holds its
+//! destination and its rules. A *mirror* is a route without replication rules: while a bucket is
+//! imported from another service, its mirror sends local changes back to that service.
 
 use holdfast_metadata_macros::{command, query};
 use uuid::Uuid;
@@ -47,8 +48,8 @@ pub async fn routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Route
         .collect()
 }
 
-/// Replaces the bucket's routes that `is_affected` selects with `plans`. A destination that stays
-/// keeps its backlog.
+/// Replaces the bucket's routes that `is_affected` selects with `plans`. If an old route and a plan
+/// have the same destination, the route keeps its queue of unsent keys.
 pub(crate) async fn replace(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -162,7 +163,8 @@ async fn store(
     Ok(())
 }
 
-/// Refuses a change that the bucket's routes, as selected by `is_affected`, can't work with.
+/// Fails if the bucket has a route that `is_affected` selects. `change` describes the refused
+/// change for the error message.
 pub(crate) async fn refuse_if_any(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -183,7 +185,8 @@ pub(crate) async fn refuse_if_any(
     Ok(())
 }
 
-/// Starts to compare all keys with the destination.
+/// Starts a comparison, which queues all of the bucket's keys to be checked against the
+/// destination. If a comparison is running, it starts again from the first key.
 #[command(keeps_settings)]
 pub async fn compare_route(tx: &mut Tx<'_>, route: Uuid, kind: Comparison) -> Result<()> {
     let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3, comparison = comparison | $4, \
@@ -193,7 +196,8 @@ pub async fn compare_route(tx: &mut Tx<'_>, route: Uuid, kind: Comparison) -> Re
     Ok(())
 }
 
-/// Schedules an immediate retry for up to 10,000 keys that were set aside.
+/// Schedules an immediate retry for up to 10,000 queued keys that are not due yet, such as keys
+/// that keep failing.
 #[command(keeps_settings)]
 pub async fn retry_route(tx: &mut Tx<'_>, route: Uuid) -> Result<()> {
     let sql = "UPDATE link_queue SET due_ms = $2, error = CASE WHEN attempts > 0 THEN error END WHERE route_id = $1 AND key IN \
@@ -216,7 +220,7 @@ pub(crate) async fn needs_pruning(tx: &mut Tx<'_>) -> Result<bool> {
     tx.exists(sql, values![oldest_ms]).await
 }
 
-/// Deletes some old conflicts, and some rows of a removed route.
+/// Deletes one batch of expired conflict records, and one batch of the rows of a removed route.
 #[command(keeps_settings)]
 pub(super) async fn prune_route_rows(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "DELETE FROM link_conflicts WHERE (bucket_id, uid) IN \

@@ -47,7 +47,7 @@ pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) 
 
 /// Returns the time from which `rule` replicates delete markers, or `None` if it replicates none.
 /// That is the latest such time among the old rules that covered its keys. An old rule that
-/// replicated no deletes counts as `now_ms`. `above` is the new rules that take precedence over
+/// replicated no deletes counts as `now_ms`. `above` holds the new rules that take precedence over
 /// `rule`.
 fn start_of_deletes(
     rule: &LinkRule,
@@ -88,8 +88,9 @@ fn has_same_filter(a: &LinkRule, b: &LinkRule) -> bool {
 mod tests {
     use super::*;
 
-    /// Stores the documents at the times 1, 2, ... A rule is `PREFIX:FLAGS`, with the flags `e`
-    /// (existing objects), `d` (deletes) and `o` (off).
+    /// Stores each replication configuration in turn, at the times 1, 2, ... Returns `from_ms` and
+    /// `deletes_from_ms` of each rule after the last one. A rule is written as `PREFIX:FLAGS`, with
+    /// the flags `e` (existing objects), `d` (deletes) and `o` (off).
     fn after(documents: &[&str]) -> Vec<(Option<u64>, Option<u64>)> {
         let mut stored = Vec::new();
         for (now_ms, document) in (1..).zip(documents) {

@@ -1,4 +1,4 @@
-//! Reports on routes and on single versions.
+//! Reports the replication status of routes and of single versions.
 //!
 //! A *route* replicates one bucket to one destination. A *receipt* records the state of a version
 //! that the destination has acknowledged. A key that keeps failing is *set aside* and retried
@@ -15,7 +15,8 @@ use crate::objects::lookup::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
 
-/// Like `routes`, with each route's backlog. The transaction must see one snapshot.
+/// Returns all enabled routes, or those of one bucket, each with its backlog. The transaction must
+/// see one snapshot.
 #[query(snapshot)]
 pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
     let mut routes = routes::routes(tx, only).await?;
@@ -63,8 +64,8 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
     Ok(statuses)
 }
 
-/// For each route of a bucket: its plan, its receipt for a version, and the error of that version's
-/// key.
+/// Selects one row for each route of bucket $1. The columns are the route's destination and rules,
+/// its receipt for version $3, the last error of key $2, and the route's id.
 const ROUTES_OF_VERSION: &str = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
      (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2), route_id \
      FROM link_routes AS routes WHERE bucket_id = $1";
@@ -116,8 +117,9 @@ pub async fn route_states_of(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<R
     Ok(states)
 }
 
-/// Returns whether the version's key has a recorded difference. The queue's error does not always
-/// show that, because a key leaves the queue once an operator has accepted its difference.
+/// Returns whether the version's key is recorded as differing from the destination. The queue's
+/// error does not always show that, because a key leaves the queue once an operator has accepted
+/// the difference.
 async fn differs(tx: &mut Tx<'_>, route: Uuid, version: &Version) -> Result<bool> {
     let pair = Pair {
         bucket: version.bucket,
@@ -141,7 +143,8 @@ pub async fn failed_keys(
         .collect()
 }
 
-/// The conflicts that were noticed here, the oldest first.
+/// Returns the conflicts (concurrent writes to one key in two stores) that this store detected,
+/// oldest first.
 #[query]
 pub async fn conflicts(
     tx: &mut Tx<'_>,

@@ -15,7 +15,7 @@ pub enum ChangeCause {
     Request,
     /// A form that a browser sent.
     Form,
-    /// A copy whose bytes are written again.
+    /// A CopyObject that writes new bytes instead of sharing the source's bytes.
     Copy,
     /// A lifecycle rule.
     Lifecycle,

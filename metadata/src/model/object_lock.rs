@@ -21,7 +21,7 @@ pub enum RetentionMode {
 }
 
 impl RetentionMode {
-    /// Returns the text that its column stores.
+    /// Returns the mode as it is stored in the database.
     pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Governance => "governance",
@@ -29,7 +29,7 @@ impl RetentionMode {
         }
     }
 
-    /// Parses the text in its column.
+    /// Parses a mode as it is stored in the database.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         [Self::Governance, Self::Compliance]
             .into_iter()
@@ -100,9 +100,9 @@ impl RemovedLock {
         Some(Self { lock, bypassed })
     }
 
-    /// Returns the reason why the version must not have been removed at `at_ms`, if there is one.
-    /// This is the audit's independent check, and shares no code with the check that allowed the
-    /// removal.
+    /// Returns the reason why the lock forbade removing the version at `at_ms`, or `None` if the
+    /// removal was allowed. The audit of the change log uses this as an independent check. It
+    /// shares no code with the check that allowed the removal.
     pub fn forbids(&self, at_ms: u64) -> Option<&'static str> {
         let Some(lock) = &self.lock else {
             return Some("a lock that could not be read");

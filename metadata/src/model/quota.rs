@@ -18,8 +18,8 @@ impl Quota {
         self.bytes.is_none() && self.objects.is_none()
     }
 
-    /// Returns the limit that `more` would exceed. `of` is `bucket` or `account`. A write that adds
-    /// nothing never exceeds a limit.
+    /// Returns the limit that a write would exceed by adding `more` to `used`. `of` names the
+    /// quota's holder: `bucket` or `account`. A write that adds nothing never exceeds a limit.
     pub fn exceeded_by(&self, of: &'static str, used: Usage, more: Usage) -> Option<OverQuota> {
         let over = |what, used: u64, more: u64, limit: Option<u64>| {
             let limit = limit.filter(|limit| more > 0 && used.saturating_add(more) > *limit)?;
@@ -57,9 +57,9 @@ impl RemainingQuota {
 /// The quota limit that a write would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OverQuota {
-    /// `bucket` or `account`.
+    /// Whose quota it is: `bucket` or `account`.
     pub of: &'static str,
-    /// `bytes` or `objects`.
+    /// Which limit is exceeded: `bytes` or `objects`.
     pub what: &'static str,
     /// The value of the limit.
     pub limit: u64,

@@ -12,7 +12,7 @@ pub enum RateLimited {
 }
 
 impl RateLimited {
-    /// Returns the text that its column stores.
+    /// Returns the kind as it is stored in the database.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Account => "account",
@@ -21,7 +21,7 @@ impl RateLimited {
         }
     }
 
-    /// Parses the text in its column.
+    /// Parses a kind as it is stored in the database.
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Account, Self::Bucket, Self::Key]
             .into_iter()

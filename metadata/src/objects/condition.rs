@@ -107,9 +107,9 @@ fn evaluate(condition: &WriteCondition, object: Option<Validators<'_>>) -> Resul
 /// data. Only the date of the key's current state is checked, so a version that was created and
 /// removed meanwhile is not detected.
 ///
-/// Two kinds of change are ignored. One dated after `now_ms` was made under a wrong clock, and
-/// would fail every upload until that time. One within `max_skew_ms` of the start may have come
-/// earlier, because the clocks of two processes can differ by that much.
+/// Two kinds of change are ignored. A change dated after `now_ms` was made under a wrong clock, and
+/// would fail every upload until that time. A change within `max_skew_ms` of `began_ms` may have
+/// happened before the upload began, because the clocks of two processes can differ by that much.
 pub(crate) const fn check_unchanged(
     began_ms: u64,
     changed_ms: Option<u64>,

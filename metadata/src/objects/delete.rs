@@ -1,7 +1,8 @@
 //! DeleteObject: creates a delete marker or removes a version.
 //!
 //! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
-//! *sequence*).
+//! *sequence*). `tx.pin` holds the ids for which the request was authorized, and the request's
+//! arrival time.
 
 use holdfast_macros::boxed;
 

@@ -1,7 +1,7 @@
 //! Versions that were first written elsewhere, and keep their id, ETag and date here.
 //!
-//! Such a *foreign* version arrives from the source of an import, or as a *replica* over a link
-//! from another bucket.
+//! Such a *foreign* version is either imported from another S3 service, or replicated from another
+//! bucket as a *replica*. A *link* is the connection to the other service.
 
 pub(crate) mod insert;
 
@@ -30,7 +30,7 @@ pub struct Foreign {
 pub enum Arrival {
     /// From the source of an import.
     Import(ImportPosition),
-    /// Over a link. Versions are ordered by date, then by origin.
+    /// By replication from another bucket. Versions are ordered by date, then by origin.
     Replica {
         /// The store and bucket in which it was written.
         origin: String,
@@ -41,7 +41,7 @@ pub enum Arrival {
 /// `SourceChanged` if the key is no longer as described.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImportPosition {
-    /// The next newer imported version.
+    /// The id of the next newer imported version. The new version is inserted just below it.
     pub beneath: Option<VersionId>,
     /// The `uid` of the key's newest imported version at the time when the source was listed.
     pub newest: Option<Uuid>,
@@ -66,7 +66,7 @@ pub enum ForeignWrite {
 pub enum Provenance {
     /// An import.
     Import,
-    /// A link, from this origin.
+    /// Replication. The value names the store and bucket in which the version was first written.
     Replica(Box<str>),
     /// A lifecycle rule. Such delete markers are not replicated.
     Lifecycle,
@@ -77,7 +77,8 @@ pub enum Provenance {
 pub enum VersionLocation {
     /// In this store.
     Local,
-    /// At the source of an import. It has no rows here, so its uid and sequence match none.
+    /// Only at the source of an import. The version has no rows in this store, so its uid and
+    /// sequence are placeholders.
     AtSource {
         /// The source's `x-amz-restore`.
         restore: Option<String>,
@@ -85,8 +86,8 @@ pub enum VersionLocation {
 }
 
 // CopyObject copies the attributes, including the provenance, but its result is not a foreign
-// version. So the provenance is trusted only if the uid is of the kind that foreign versions get
-// (`is_inherited`).
+// version. So the provenance is trusted only if the uid has the special form that foreign versions
+// get, which `is_inherited` tests for.
 impl Version {
     /// An empty current version at the source of an import.
     pub fn at_source(bucket: BucketId, key: &str, version_id: VersionId) -> Self {

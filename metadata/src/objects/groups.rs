@@ -1,9 +1,10 @@
 //! Atomic groups: writes to several keys of a bucket that become visible together or not at all.
 //!
-//! A group is stored as a multipart upload with an empty key, which no S3 object can have. The
-//! bytes of each *staged* write are stored as one of its parts. Quotas, expiry, aborts, bucket
-//! deletion and audits therefore treat a group like any other upload. The commit turns each part
-//! into a version with the same `uid`, and moves no slice.
+//! Until the commit, a group's writes are *staged*: stored but invisible. A group is stored as a
+//! multipart upload with an empty key, which no S3 object can have. The bytes of each staged write
+//! are stored as one part of that upload. Quotas, expiry, aborts, bucket deletion and audits
+//! therefore treat a group like any other upload. The commit turns each part into a version with
+//! the same `uid`, so the references to its bytes need no update.
 
 mod commit;
 mod methods;

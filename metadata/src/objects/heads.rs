@@ -1,5 +1,6 @@
-//! Reclaims the rows of `heads` whose keys have no versions. A *head* is a key's lock and sequence
-//! counter. `versions/write.rs` creates and locks heads.
+//! Reclaims the rows of `heads` whose keys have no versions. A *head* is a key's row in that table.
+//! It serves as the key's lock, and numbers the key's changes with a *sequence*.
+//! `versions/write.rs` creates and locks heads.
 //!
 //! The *floor* is a store-wide sequence number that `reclaim.rs` raises periodically.
 //!
@@ -54,10 +55,10 @@ macro_rules! is_kept {
 /// - The key has no row in the change log. An audit compares those rows with the head.
 /// - The key has no open upload. A conditional CompleteMultipartUpload must fail if the key was
 ///   deleted after the upload began, and only the head records that.
-/// - All transactions up to the head's last one have ended. The key's next change is logged under
-///   its own transaction id, which must not be below the head's.
+/// - All transactions up to the one that last changed the head have ended. The key's next change is
+///   logged under its own transaction id, which must not be below the id in the head.
 /// - The head's date is at most `$1`, well in the past. Without a head, the key's next
-///   Last-Modified comes from the clock alone, and it must not go back.
+///   Last-Modified comes from the clock alone, and it must not be earlier than the previous one.
 macro_rules! is_unused {
     ($oldest_running:expr) => {
         concat!(
@@ -88,7 +89,7 @@ pub(crate) struct DeletedKey {
     queued_ms: u64,
     bucket: BucketId,
     key: Vec<u8>,
-    /// The head's last sequence, if nothing needs the head.
+    /// The head's last sequence if the head may be deleted, and `None` if it is still needed.
     pub(crate) unused_at: Option<u64>,
 }
 
@@ -107,7 +108,8 @@ pub(crate) fn advance_clock(bucket: BucketId, key: &[u8], past_ms: u64) -> State
         "UPDATE heads SET last_modified_ms = $3 WHERE bucket_id = $1 AND key = $2 AND last_modified_ms < $3",
         values![bucket.0, key, past_ms + 1],
     )
-    // Every row exists, because it is locked.
+    // When several commands share one transaction, this form updates all their keys at once. It
+    // never inserts, because each row is locked and therefore exists.
     .in_sets(
         "INSERT INTO heads (bucket_id, key, last_modified_ms, last_sequence) SELECT *, 0 FROM unnest($1, $2, $3) \
          ON CONFLICT (bucket_id, key) DO UPDATE SET last_modified_ms = excluded.last_modified_ms \
@@ -201,7 +203,7 @@ impl DeletedKey {
         )
     }
 
-    /// Queues the key again if it still has a head that is not kept.
+    /// Queues the key again if it still has a head and has no versions.
     pub(crate) fn requeue(&self, now_ms: u64) -> Statement<'_> {
         Statement::new(
             concat!(

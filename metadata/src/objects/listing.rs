@@ -15,9 +15,9 @@ use crate::sql::{Dialect, Row, Tx, values};
 /// would read the index from the start of the bucket. For the same reason, the end of the range is
 /// applied in an outer query. Otherwise the scan would run to the end of the bucket.
 ///
-/// With `=` instead of `= ANY`, the planner would drop the two columns from the order. Another
-/// index could then provide the order, with the start key as a mere filter, and a page of folders
-/// would read the bucket once per folder.
+/// With `=` instead of `= ANY`, the planner would drop `is_current` and `is_marker` from the sort
+/// order. Another index could then provide the order, with the start key as a mere filter. A page
+/// of common prefixes would then read the bucket once per prefix.
 macro_rules! visible_from {
     ($from:expr $(, $more:expr)?) => {
         concat!(
@@ -107,8 +107,8 @@ macro_rules! versions_where {
 }
 
 /// Matches the versions of a key that are older than version `$id`, or than `$sequence` if that
-/// version does not exist. With `=` instead of `BETWEEN`, PostgreSQL may search all versions of the
-/// key in the other index.
+/// version does not exist. With `=` instead of `BETWEEN`, PostgreSQL may choose the index on the
+/// sequence, and search all versions of the key.
 macro_rules! older_than {
     ($key:literal, $id:literal, $sequence:literal) => {
         concat!(

@@ -19,9 +19,9 @@
 //! - **A transaction takes few of them.** The server keeps all locks in one table, which is sized
 //!   for 64 per transaction.
 //!
-//! A transaction gets its id when it takes the first of these locks. A caller that waits for all
-//! transactions running at some moment (`Metadata::running`) therefore also waits for this one,
-//! whatever it has read so far.
+//! A transaction gets its id when it takes the first of these locks, before it reads anything. A
+//! caller that waits for all transactions running at some moment (`Metadata::running`) therefore
+//! also waits for a transaction that has only read so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,8 +167,8 @@ pub(crate) fn exclusive_bucket_by_id(id: BucketId) -> Statement<'static> {
     )
 }
 
-/// Reads which transactions hold the lock of one of the buckets `ids`, which are separated by
-/// commas. PostgreSQL only.
+/// Reads which transactions hold the lock of any bucket in `ids`, a comma-separated list of bucket
+/// ids. PostgreSQL only.
 pub(crate) fn holders_of_buckets(ids: &str) -> Statement<'_> {
     Statement::new(
         concat!(
@@ -193,9 +193,10 @@ pub(crate) fn exclusive_upload(id: &Uuid) -> Statement<'_> {
     Statement::lock(exclusive!("'upload ' || encode($1, 'hex')"), values![id])
 }
 
-/// Takes the shared locks of all blobs that `owner` refers to, so that the sweeper (the worker that
-/// deletes unreferenced blobs) can't delete them meanwhile. An object may have ten thousand blobs,
-/// so all blobs whose ids end in the same hexadecimal digit share one lock.
+/// Takes the shared locks of all blobs that the version or part `owner` refers to, so that the
+/// sweeper (the worker that deletes unreferenced blobs) can't delete them meanwhile. An object may
+/// have ten thousand blobs, so all blobs whose ids end in the same hexadecimal digit share one
+/// lock.
 ///
 /// The sweeper may hold or request one of these locks because of an unrelated blob, and it may
 /// stall. So the statement only tries each lock. If a lock is busy, the statement locks the rows of

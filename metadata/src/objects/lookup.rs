@@ -60,8 +60,8 @@ macro_rules! select_version_with {
     };
 }
 
-/// Extends `select_version_with!` with the slice that contains byte $3, counted from the end if negative.
-/// `$placed` joins the placement (see [`slices`]).
+/// Like `select_version_with!`, and also selects the slice that contains byte $3. A negative $3
+/// counts from the end. `$placed` is the join that adds the slice's placement (see [`slices`]).
 macro_rules! found {
     ($version:literal, $placed:expr $(, $more:expr)*) => {
         select_version_with!(
@@ -121,12 +121,14 @@ pub(crate) struct PackedLookup {
     pub(crate) durable_in: Vec<Region>,
 }
 
-/// Whether this process has seen a policy or a bucket that sends objects to regions. Until then a
-/// lookup leaves out the columns of the replication status, which cost more than the rest of it.
+/// Whether this process has seen a policy or a bucket that replicates objects to other regions.
+/// Until then, a lookup omits the replication status columns, which cost more than the rest of the
+/// query.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationHint(AtomicBool);
 
-/// What a lookup without a slice reads beside the bucket and the version.
+/// The columns that a lookup without a slice reads in addition to the bucket and the version: none,
+/// `names_regions!`, or the replication status.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Extra {
     Nothing,

@@ -90,7 +90,7 @@ impl Metadata {
         self.run(put).await
     }
 
-    /// Removes an object or a version, or puts a marker on the key.
+    /// Removes an object or a version, or creates a delete marker.
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `PreconditionFailed`, `Locked`, `Fenced`, `OutcomeUnknown`.

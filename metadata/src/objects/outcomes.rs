@@ -3,8 +3,9 @@
 //!
 //! An *attempt* is one try of a write, identified by an `OpId`, so that its outcome can be looked
 //! up after a lost reply. A *placement* records which drives hold a blob's fragments in one region.
-//! Fragments that the write did not store become *debts* for repair, and those that it abandoned
-//! become *strays* for deletion.
+//! A fragment that the write did not store is recorded as a *debt* (a pending repair). A fragment
+//! that the write may have left on a drive that it gave up on is recorded as a *stray*, to be
+//! deleted.
 //!
 //! An attempt that publishes bytes inserts its blob's row. Any other attempt inserts an outcome
 //! row. To learn the outcome for certain, a caller inserts the same id as `aborted` into both
@@ -47,7 +48,7 @@ async fn insert_outcome(tx: &mut Tx<'_>, op: OpId, state: &'static str) -> Resul
     tx.execute_statement(&outcome).await
 }
 
-/// The write in a batch that inserts the row which proves that an attempt committed.
+/// A handle to the insert, in a batch of writes, of the row that proves that an attempt committed.
 #[must_use = "an attempt that was fenced must not commit"]
 pub(crate) struct Recorded(CountHandle);
 
@@ -170,7 +171,7 @@ pub(crate) struct PublishChecks<'p> {
     fence: Recorded,
     /// The outcome row of an attempt whose id is not its blob's.
     outcome: Option<Recorded>,
-    /// How many drives of each placement were removed during the write.
+    /// For each placement, a handle to the number of its drives that were removed during the write.
     removed_drives: Vec<(&'p NewPlacement<'p>, CountHandle)>,
 }
 
@@ -219,7 +220,7 @@ impl<'p> PublishedBlob<'p> {
     }
 
     /// Records debts for fragments on drives that were removed after the write chose them. Those
-    /// fragments are lost, and no later scan would find that out.
+    /// fragments are lost, and no later scan would detect the loss.
     fn debts_for_removed_drives<'w>(
         &'w self,
         placed: &'w NewPlacement<'_>,

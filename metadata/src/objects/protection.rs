@@ -3,9 +3,12 @@
 //!
 //! [`protects`] decides whether an existing blob is redundant enough. If not, CopyObject writes a
 //! new blob. A rename never writes bytes, so it queues the blobs for the `re-encode` worker and
-//! waits. Restores and forks also queue such blobs, and so does a one-time scan for copies that
-//! earlier releases made without this check. Until they are re-encoded, the status reports these
-//! blobs as *underprotected*. A blob's *owner* is an object that refers to it.
+//! waits. Restores and forks (writable clones of a bucket) also queue such blobs. So does a
+//! one-time scan for copies that earlier releases made without this check. Until these blobs are
+//! re-encoded, the status reports them as *underprotected*.
+//!
+//! A blob's *owner* is an object that refers to it. A *placement* records which drives hold a
+//! blob's fragments in one region.
 
 mod methods;
 
@@ -48,7 +51,8 @@ pub fn protects(placement: &Placement, scheme: &Scheme, drives: &[Drive]) -> boo
     fragments.values().all(|count| *count <= parity)
 }
 
-/// A placement that does not [protect](protects) an owner.
+/// A blob whose placement in one region has less redundancy than an owner requires (see
+/// [`protects`]).
 #[derive(Debug, Clone)]
 pub struct UnderprotectedBlob {
     /// The blob.
@@ -164,7 +168,7 @@ pub struct Underprotected {
 }
 
 impl Underprotected {
-    /// The scan pauses at this count.
+    /// The scan pauses while this many blobs are queued.
     pub const MAX_COUNTED: u64 = 10_000;
 }
 

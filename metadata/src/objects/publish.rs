@@ -223,8 +223,8 @@ pub(crate) enum HistoryLimit {
 }
 
 impl CopyObject {
-    /// Publishes the copy. `read` returns the source's row, unless the source exists only in the
-    /// history.
+    /// Publishes the copy. The statement `read` selects the source's row. If it finds none, the
+    /// source is looked up among the old versions that are kept for snapshots.
     pub(crate) async fn publish(
         &self,
         tx: &mut Tx<'_>,
@@ -352,8 +352,8 @@ impl Apply for Staged<CopyObject> {
     }
 }
 
-/// Returns the source version and its number of slices. The source may be in the history, and must
-/// still have all its bytes.
+/// Returns the source version and its number of slices. The source may be an old version that is
+/// kept for snapshots. Fails unless it still has all its bytes.
 pub(super) async fn read_source(
     tx: &mut Tx<'_>,
     source: &Uuid,

@@ -5,8 +5,8 @@
 //! *garbage* row, which delays the blob's deletion for a grace period.
 //!
 //! A rename has the effect of a copy and a delete, so versioning, object lock, lifecycle, region
-//! copies and the change log need no case of their own. The source's references are dropped, not
-//! reassigned: the garbage rows that this leaves protect the downloads that still read the source.
+//! copies and the change log need no special case for it. The source's slices are dropped and not
+//! reassigned, because the resulting garbage rows protect the downloads that still read the source.
 //! The two keys are locked in sorted order, which prevents deadlocks.
 
 use holdfast_macros::boxed;
@@ -115,7 +115,9 @@ impl RenameObject {
         is_repeated(records.map(|record| inserted.take(record) == 0))
     }
 
-    /// Writes the destination with the source's `slices`, and deletes the source.
+    /// Writes the destination, which shares the source's bytes, and deletes the source. `slices` is
+    /// the source's number of slices. `cut` is the bucket's newest snapshot boundary. Both changes
+    /// are recorded after it, so a snapshot has both or neither.
     async fn write(
         &self,
         tx: &mut Tx<'_>,

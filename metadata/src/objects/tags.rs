@@ -40,8 +40,8 @@ impl Apply for PutTags {
             .filter(|existing| !existing.is_marker)
             .ok_or_else(absent)?;
         let target = locked.target(&self.key)?;
-        // This read verifies the row. An altered row must not get a new checksum, which would hide
-        // the alteration.
+        // This read verifies the row's checksum. A corrupt row must not get a new checksum, which
+        // would hide the corruption.
         let version = versions::of_uid(tx, &existing.uid).await?;
         let version = version.ok_or_else(absent)?;
         let event = if self.tags.is_empty() {

@@ -7,7 +7,8 @@
 //!
 //! Each gateway queues its own writes of a key. A write in a short queue can commit before an
 //! earlier write in another gateway's long queue, although neither has stalled. So the first
-//! seconds that a write spends in a moving queue don't count as waiting.
+//! seconds that a write spends in a queue don't count as waiting, provided that no write ahead of
+//! it stalled.
 //!
 //! Arrival times come from the metadata's clock, which all gateways share. Waits are measured with
 //! the monotonic clock.
@@ -38,7 +39,8 @@ pub struct RequestTimer(Arc<Times>);
 #[derive(Debug)]
 struct Times {
     arrived: Instant,
-    /// Computed once, so that the commands of one request don't overtake each other.
+    /// The arrival time on the metadata's clock. It is computed once, so that all commands of one
+    /// request have the same value and don't overtake each other.
     arrived_ms: OnceLock<u64>,
     waiting_since: Mutex<Instant>,
 }
@@ -58,7 +60,7 @@ impl RequestTimer {
         *self.0.waiting_since.lock() += duration;
     }
 
-    /// Records that the client was still sending at that time.
+    /// Records that the client was still sending at `time`, so that the wait starts no earlier.
     pub fn sending_at(&self, time: Instant) {
         let mut since = self.0.waiting_since.lock();
         *since = time.max(*since);
@@ -71,8 +73,8 @@ impl RequestTimer {
         let arrived_ms = *times.arrived_ms.get_or_init(|| date(times.arrived));
         let waiting_since = *times.waiting_since.lock();
         // The writes of a key are queued in the order in which their bytes became durable, which
-        // may differ from the order of their arrival. So a write that has not stalled yields only
-        // to requests that arrive after it was queued.
+        // may differ from the order of their arrival. So a write that has not stalled so far can be
+        // overtaken only by requests that arrive after it was queued.
         let since_ms = match waiting_since.elapsed() <= MAX_WAIT {
             true => now_ms,
             false => date(waiting_since),

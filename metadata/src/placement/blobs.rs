@@ -4,9 +4,9 @@
 //! master key. *Garbage* rows queue the blobs of removed objects, and the *sweep* is the worker
 //! that deletes those blobs after a grace period.
 //!
-//! - **The first insert decides an id's state.** A write inserts `live`. Resolving an attempt with
-//!   an unknown outcome inserts `aborted`. Finding fragments without a row inserts `condemned`. The
-//!   primary key lets only one of them win.
+//! - **The first insert decides an id's state.** A write inserts `live`. A caller that must settle
+//!   a write with an unknown outcome inserts `aborted`. A scan that finds fragments of an id
+//!   without a row inserts `condemned`. The primary key lets only one of them win.
 //! - **The only transition is from `live` to `dead`.** Only the sweep makes it, with the row
 //!   locked. The blob must have no reference, and the grace periods of all its garbage rows must
 //!   have ended.
@@ -74,7 +74,8 @@ pub(crate) fn publish<'v>(
     .counted_by("blob_id")
 }
 
-/// Condemns an id that has no row, so that no write can commit it. Returns whether it had no row.
+/// Inserts a `condemned` row for an id that has no row, so that no write can commit that id.
+/// Returns whether the row was inserted.
 pub(crate) async fn condemn_unknown(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool> {
     Ok(insert(tx, blob, "condemned", 0).await? > 0)
 }
@@ -113,8 +114,8 @@ pub(crate) static DECLARE_DEAD: ListSql = ListSql::new(
     "UPDATE blobs SET state = 'dead', since_ms = $2, wrapped_key = NULL, master_key = NULL WHERE blob_id {IN_LIST}",
 );
 
-/// Deletes up to `limit` rows that have not been live since `before_ms`, and returns their number.
-/// Keeps a dead blob that still has a placement.
+/// Deletes up to `limit` rows that entered a state other than `live` at or before `before_ms`, and
+/// returns their number. Keeps a dead blob that still has a placement (a record of its drives).
 pub(crate) async fn expire(tx: &mut Tx<'_>, before_ms: u64, limit: usize) -> Result<u64> {
     tx.execute(
         "DELETE FROM blobs WHERE blob_id IN (SELECT blob_id FROM blobs \

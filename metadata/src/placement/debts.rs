@@ -28,7 +28,7 @@ use crate::repair::FragmentDebt;
 use crate::sql::Column::{Bytes, Number, Text};
 use crate::sql::{Dialect, ListSql, Row, Statement, Tx, list, values};
 
-/// A debt with the number of its drive.
+/// A debt with the number of its drive. Rows store these small numbers in place of drive ids.
 pub(crate) type NumberedDebt = (Debt, u32);
 
 /// A blob and its fragments with debts, each with the number of its intended drive.

@@ -1,4 +1,5 @@
-//! Maps drive ids to small numbers, so that a placement takes 4 bytes per fragment.
+//! Maps drive ids to small numbers, so that a placement (the list of drives that hold a blob's
+//! fragments) takes 4 bytes per fragment.
 //!
 //! A number is assigned once and never changes, so committed numbers can be cached indefinitely.
 //! Numbers are assigned in a separate transaction, before the command that uses them. A number seen
@@ -57,8 +58,8 @@ impl DriveNumbers {
         }
     }
 
-    /// Evicts every number that is not in `committed`. A database that has lost a commit assigns
-    /// those numbers to other drives.
+    /// Evicts every number that is not in `committed`. If the database has lost the commit that
+    /// assigned a number, it will assign that number to another drive.
     pub(crate) fn keep_only(&self, committed: &HashMap<u32, DriveId>) {
         let mut known = self.known.write();
         let before = known.by_number.len();

@@ -4,10 +4,10 @@
 //! blob's fragments in one region. A *debt* is a row that records a missing or damaged fragment for
 //! repair. A *stray* is a row for a fragment that may be on a drive although no placement lists it.
 //!
-//! `blobs`, `placements`, `debts` and `strays` are one table each. Each of these files starts with
-//! its table's invariants, and contains every statement that writes the table. Commands decide
-//! which statements run, and in which order. A blob's row is locked before any row of its
-//! placements, debts and strays.
+//! The modules `blobs`, `placements`, `debts` and `strays` each cover one table. Each of these
+//! files starts with its table's invariants, and contains every statement that writes the table.
+//! Commands decide which statements run, and in which order. A blob's row is locked before any row
+//! of its placements, debts and strays.
 
 pub(crate) mod blobs;
 pub(crate) mod debts;
@@ -50,7 +50,8 @@ fn read_fragment(row: &Row) -> Result<FragmentId> {
     })
 }
 
-/// Converts a page cursor to those four columns. `None` sorts before all rows.
+/// Converts a page cursor to the columns blob, region, generation and index. `None` sorts before
+/// all rows.
 fn cursor_columns(after: Option<&FragmentId>) -> (&[u8], &str, u32, i64) {
     after.map_or((&[], "", 0, -1), |fragment| {
         (

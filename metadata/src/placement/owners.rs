@@ -22,8 +22,8 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Bl
     owners.into_iter().map(|of| read(&rows.take(of))).collect()
 }
 
-/// Selects a blob's owners. An overwritten version that is kept for a region, or a removed one that
-/// awaits clean-up, yields a row without a bucket.
+/// Selects a blob's owners. Two kinds of owner yield a row without a bucket: an overwritten version
+/// that is kept for a lagging region, and a removed version that awaits clean-up.
 fn of_blob(blob: &BlobId) -> Statement<'_> {
     Statement::new(
         concat!(

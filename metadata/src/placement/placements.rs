@@ -5,8 +5,8 @@
 //! stored in its row.
 //!
 //! - **A row changes only under its blob's lock**, and only while the blob is live. It is deleted
-//!   when the blob is swept, or by the transaction in which a re-encode inserts the next
-//!   generation.
+//!   when the garbage collector deletes the blob, or by the transaction in which a re-encode
+//!   inserts the next generation.
 //! - **The newest generation is current.** Generations are never reused: `last_generation` is the
 //!   highest that was ever allocated to a re-encode or found on a drive.
 //! - **No row names a removed drive without a debt.** A transaction that adds a drive to a
@@ -24,9 +24,9 @@ use crate::placement::drive_numbers::{NUMBER_LEN, PackedPlacement};
 use crate::placement::walk::PlacementWalk;
 use crate::sql::{Column, ListSql, Row, Statement, Tx, list, values};
 
-/// Whether a row of `$table` concerns the region `$region`: its blob has a placement there, or none
-/// at all. `$all` is 1 if the store has only one region. `OFFSET 0` keeps PostgreSQL from reading
-/// all placements into a hash.
+/// Whether a row of `$table` concerns the region `$region`: its blob has a placement there, or has
+/// no placement at all. `$all` is 1 if the store has only one region. `OFFSET 0` keeps PostgreSQL
+/// from reading all placements into a hash table.
 macro_rules! concerns_region {
     ($table:literal, $all:literal, $region:literal) => {
         concat!(
@@ -122,7 +122,8 @@ pub(crate) async fn insert_reencoded(
     Ok(())
 }
 
-/// Deletes a blob's placements in a region. Its fragments must be deleted or recorded as strays.
+/// Deletes a blob's placements in a region. The blob's fragments must be deleted, or recorded for
+/// deletion in the table `strays`.
 pub(crate) fn deletion<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
     Statement::new(
         "DELETE FROM placements WHERE blob_id = $1 AND region = $2",
@@ -388,8 +389,8 @@ async fn newest(
     limit: usize,
 ) -> Result<Vec<Row>> {
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
-    // The `CASE` expressions have the same purpose. Without statistics, PostgreSQL expects a plain
-    // equality to match almost no rows.
+    // The `CASE` expressions also correct the planner's estimate. Without statistics, PostgreSQL
+    // expects a plain equality to match almost no rows.
     tx.fetch(
         "SELECT placements.blob_id, blobs.len, placements.generation, placements.layout, \
          placements.drives FROM placements \
@@ -404,14 +405,15 @@ async fn newest(
     .await
 }
 
-/// A page of a walk, still packed: see [`crate::placement::walk::PlacementPage`].
+/// A page of a scan over all placements, still packed: see
+/// [`crate::placement::walk::PlacementPage`].
 pub(crate) struct PackedPage {
     pub(crate) placed: Vec<PackedBlob>,
     pub(crate) unreadable: Vec<BlobId>,
     pub(crate) end: BlobId,
 }
 
-/// Returns the next page of a walk, or `None` at its end.
+/// Returns the next page of a scan over all placements, or `None` at its end.
 pub(crate) async fn next_page(
     tx: &mut Tx<'_>,
     region: &Region,

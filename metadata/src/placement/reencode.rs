@@ -1,11 +1,11 @@
 //! Metadata requests and results for re-encoding.
 //!
 //! A *placement* records which drives hold a blob's fragments in one region. A *stray* is a row for
-//! a fragment that may be on a drive although no placement lists it. The sweep deletes a stray's
-//! fragment when it falls due.
+//! a fragment that may be on a drive although no placement lists it. The sweep (the garbage
+//! collector) deletes a stray's fragment once the stray is due.
 //!
-//! Re-encoding gives a blob a *new generation* of its placement: fragments in another layout, on
-//! newly chosen drives. The steps are those of a repair, applied to the whole blob:
+//! Re-encoding *moves* a blob to a new *generation* of its placement: fragments in another layout,
+//! on newly chosen drives. The steps are those of a repair, applied to the whole blob:
 //!
 //! 1. *Begin* allocates an unused generation and a stray row for each target drive. It commits
 //!    before the first byte is written.
@@ -85,10 +85,10 @@ pub enum SwitchOutcome {
     Not,
 }
 
-/// A blob that the re-encode walk found through an object or part that refers to it.
+/// A blob that a job found while it paged through a bucket's objects and parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VisitedBlob {
-    /// The walk's position after this blob.
+    /// The job's position after this blob.
     pub cursor: Cursor,
     /// The key of the object or the upload.
     pub key: Vec<u8>,
@@ -114,7 +114,8 @@ pub struct LayoutCheck {
     /// If set, the check only gives the blob the [protection](crate::objects::protection) that this
     /// owner needs.
     pub owner: Option<BlobOwner>,
-    /// Whether that owner was already committed when the check was queued.
+    /// Whether `owner` was already committed when the check was queued. If so, a stored object has
+    /// too little redundancy until the check is done.
     pub is_underprotected: bool,
 }
 
@@ -127,7 +128,7 @@ pub struct SettleLayoutChecks {
     pub postponed: Vec<(u64, u64)>,
 }
 
-/// A version, part or staged write that refers to a blob.
+/// A version, an upload's part or an uncommitted write of an atomic group that refers to a blob.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct BlobOwner {
     /// Its key.
@@ -177,8 +178,8 @@ impl BlobOwners {
     }
 }
 
-/// The position of a walk over a bucket's blobs. Parts of open uploads come first, so the walk does
-/// not miss an upload that is completed while it runs.
+/// A job's position among a bucket's blobs. Parts of open uploads come first, so the job does not
+/// miss an upload that is completed while it runs. A slice is a reference to a range of one blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cursor {
@@ -234,7 +235,8 @@ pub struct ReencodeJob {
     /// Progress summed over all regions. A worker that claims the job gets only its own region's
     /// progress.
     pub progress: JobProgress,
-    /// The regions that have not finished an open multi-region job. `None` is the first region.
+    /// The regions that have not finished an open multi-region job. `None` stands for the region
+    /// with which the store was created.
     pub unfinished_in: Vec<Option<Region>>,
 }
 
@@ -251,7 +253,7 @@ pub struct JobProgress {
     pub planned: BTreeMap<String, Amount>,
     /// Blobs that were visited, whether moved or not.
     pub met: Amount,
-    /// The visited blobs that were in the plan, counted in the same way as `planned`.
+    /// The visited blobs that `planned` includes, counted in the same way as there.
     pub settled: Amount,
     /// Blobs that were moved. The bytes are blob lengths, without redundancy.
     pub moved: Amount,

@@ -5,22 +5,23 @@
 //! records a missing or damaged fragment for repair. The column `not_before_ms` says when a stray
 //! is *due* for deletion.
 //!
-//! The sweep deletes the fragments listed here. These rules keep it from deleting live data:
+//! The sweep (the garbage collector) deletes the fragments listed here. These rules keep it from
+//! deleting live data:
 //!
-//! - **Recorded before written.** Repair, drain, rebalance and re-encode record the fragment and
-//!   drive in a separate transaction before writing the first byte. Adding the drive to a placement
-//!   deletes that row, and fails if the row is gone.
-//! - **Doomed before deleted.** `doomed` marks a stray for deletion. It is set under the blob's
-//!   lock, when the stray is due and no placement or debt needs the fragment. A doomed row is never
-//!   reused as a reservation, and the mark is never cleared. It is deleted once the fragment is off
-//!   the drive.
+//! - **A fragment is recorded before it is written.** Repair, drain, rebalance and re-encode record
+//!   the fragment and drive in a separate transaction before writing the first byte. Adding the
+//!   drive to a placement deletes that row, and fails if the row is gone.
+//! - **A stray is doomed before it is deleted.** The column `doomed` marks a stray for deletion. It
+//!   is set under the blob's lock, when the stray is due and no placement or debt needs the
+//!   fragment. A doomed row is never reused as a reservation, and the flag is never cleared. The
+//!   row is deleted once the fragment is off the drive.
 //! - **`not_before_ms` outlasts every user of the fragment**: readers of the earlier placement (the
 //!   grace period), an active writer (the attempt's timeout), and unexpired backups.
 //! - The transaction that moves a fragment away, or that abandons a write to a drive, records the
 //!   stray itself. No later transaction would know that the fragment may be there.
-//! - **Only an old copy may be deleted before `not_before_ms`.** That is a fragment that a
-//!   placement once named, marked by `old_copy_bytes`. No writer is active on it, and a reservation
-//!   clears the mark.
+//! - **Only an old copy may be deleted before `not_before_ms`.** An *old copy* is a fragment that a
+//!   placement once listed on this drive. Its row has `old_copy_bytes` set. No writer is active on
+//!   an old copy, and a new reservation clears that column.
 //! - Removed drives have no strays. None are recorded for them, and their existing rows are
 //!   deleted.
 
@@ -196,9 +197,10 @@ static RECORD_ALL: ListSql = ListSql::new(
      WHERE excluded.old_copy_bytes IS NOT NULL",
 );
 
-/// Records as strays the fragments that are on, or may still reach, a drive that no placement names
-/// any more. They get the grace period, because earlier readers and late writers may still access
-/// them. If an old copy already has a row, the later due time applies.
+/// Records as strays the fragments that are on a drive, or may still reach one, although no
+/// placement lists them there any more. They become due after the grace period, because earlier
+/// readers and late writers may still access them. If an old copy already has a row, the later due
+/// time applies.
 pub(crate) async fn record_all(tx: &mut Tx<'_>, leftovers: &Leftovers) -> Result<()> {
     if leftovers.is_empty() {
         return Ok(());
@@ -353,8 +355,9 @@ static DOOM_ALL: ListSql = ListSql::new(
      RETURNING blob_id, region, generation, fragment_index",
 );
 
-/// Dooms the strays that are due. Returns them, and those that were doomed before. The caller has
-/// locked the blobs' rows, and has checked that nothing needs these fragments.
+/// Sets `doomed` on the strays among `fragments` that are due. Returns those strays, and the ones
+/// that were already doomed. The caller has locked the blobs' rows, and has checked that nothing
+/// needs these fragments.
 pub(crate) async fn doom_all(
     tx: &mut Tx<'_>,
     drive: u32,

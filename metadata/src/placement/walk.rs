@@ -3,7 +3,8 @@
 //!
 //! An unreadable row is skipped and reported, so that it does not block later rows. A walk
 //! therefore does not prove that a placement is absent. Code that deletes or abandons data because
-//! no placement names it must call [`PlacementPage::whole`], or skip the unreadable blobs.
+//! no placement lists it must either skip the unreadable blobs, or call [`PlacementPage::whole`],
+//! which fails if there are any.
 
 use holdfast_types::{BlobId, BlobLocation};
 

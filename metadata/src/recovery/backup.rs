@@ -1,10 +1,10 @@
 //! Metadata backups: their records, and restoring a database from one.
 //!
-//! A backup is an image ([`crate::recovery::image`]), which is a copy of all rows, in a file. Until
-//! it expires, no data that it refers to is deleted. A restore increases the cluster's *epoch*, a
-//! number that the drives record too. The replaced database has a lower epoch, so it is detected if
-//! it is used again. After a restore, nothing is deleted until an operator has reconciled the
-//! metadata with the drives and confirmed the result.
+//! A backup is a file with an image ([`crate::recovery::image`]), which is a copy of all rows.
+//! Until the backup expires, no data that it refers to is deleted. A restore increases the
+//! cluster's *epoch*, a number that the drives record too. The replaced database has a lower epoch,
+//! so the drives detect it if it is used again. After a restore, nothing is deleted until an
+//! operator has reconciled the metadata with the drives and confirmed the result.
 
 mod access;
 mod commands;

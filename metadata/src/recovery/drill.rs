@@ -1,16 +1,17 @@
-//! A drill replays the journal on the drives and compares the result with the database, while the
-//! store serves.
+//! A recovery *drill* checks that the metadata can be recovered. It replays the journal on the
+//! drives and compares the result with the database, while the store is running.
 //!
 //! A long database snapshot would burden the database, so a drill takes a new one for each page of
 //! rows. The pages then show different moments, which the comparison allows for:
 //!
 //! 1. Note the journal's position, and read a range of the database page by page into checksums.
 //! 2. Wait until the journal has every change up to the last page, and replay it for that range.
-//! 3. Compare. A row without a change after the noted position was the same in all pages'
-//!    snapshots, so both sides must agree on it. The other rows are only counted.
+//! 3. Compare. A row that has not changed since the noted position was the same in every page's
+//!    snapshot, so the database and the journal must agree on it. Rows that have changed are only
+//!    counted.
 //!
-//! One drill covers only as many rows as its temporary space holds. The module `record` stores the
-//! results, and the row at which the next drill continues.
+//! One drill covers only a *range* of rows, as many as its temporary space holds. The module
+//! `record` stores the results, and the row at which the next drill continues.
 
 mod comparison;
 mod methods;
@@ -42,9 +43,9 @@ const FREE_SPACE_DIVISOR: u64 = 16;
 
 /// The journal that a drill replays.
 pub enum DrillJournal {
-    /// SQLite's, on these drives.
+    /// The journal of an SQLite database, on these drives.
     Sqlite(Vec<Arc<dyn FileStore>>),
-    /// PostgreSQL's, on all drives of the handle's region.
+    /// The journal of a PostgreSQL database, on all drives of this process's region.
     Postgres(Arc<dyn JournalStore>, Vec<DriveId>),
 }
 
@@ -55,13 +56,14 @@ pub struct DrillSpace {
     pub file: Option<PathBuf>,
     /// The range ends when its rows take this many bytes.
     pub range_bytes: u64,
-    /// The size limit including the rows that only the journal has.
+    /// The limit for the whole temporary database, which also holds the rows that only the journal
+    /// has.
     pub limit_bytes: u64,
 }
 
 impl DrillSpace {
     /// Checks the free space of `folder`, and chooses memory if it is nearly full or not writable.
-    /// Blocks.
+    /// Blocks on disk I/O.
     pub fn in_folder(folder: &Path) -> Self {
         let space = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)
             .and_then(|()| rustix::fs::statvfs(folder));
@@ -89,7 +91,7 @@ pub enum DrillError {
     /// A recovery would fail, or produce rows that differ from the database's.
     #[error("{0}")]
     Failed(String),
-    /// Like `Failed`, and the journal has rows or values that the database lacks.
+    /// Like `Failed`, but the journal also has rows or values that the database lacks.
     #[error("{0}")]
     LostRows(String),
     /// The journal can't be checked yet: begin again later.
@@ -137,7 +139,8 @@ pub enum DrillStep {
     Passed(DrillPass),
 }
 
-/// A row's position in the order of all tables. The default is before the first.
+/// A row's position, ordered by table name and then by primary key. The default is before the first
+/// row.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     pub(crate) table: String,
@@ -150,7 +153,8 @@ pub(crate) struct Cursor {
 pub(crate) trait Source: Send {
     fn schema(&self) -> &Schema;
 
-    /// The next rows of the database, with their tables' positions. A short page is the last.
+    /// Returns the next rows of the database, each with its table's index in the schema. A short
+    /// page is the last.
     async fn page(
         &mut self,
         after: &Cursor,
@@ -189,13 +193,13 @@ pub struct Drill {
     source: Box<dyn Source>,
     comparison: Arc<Mutex<Comparison>>,
     phase: Phase,
-    /// Rows or entries of this phase so far.
+    /// Number of rows or journal entries processed in this phase so far.
     done: usize,
     page_rows: usize,
 }
 
 impl Drill {
-    /// Begins with the range after the last one that passed.
+    /// Starts a drill of the range that follows the last range that passed.
     ///
     /// # Errors
     /// See [`DrillError`].

@@ -90,8 +90,8 @@ impl JournalConfig {
     pub const CHECK_EVERY: Duration = Duration::from_secs(2 * 3600);
 }
 
-/// Returns the number of drives that must record the journal's end, so that it cannot be restored
-/// from the others. Blocks on the disks.
+/// Returns the number of drives that must record the journal's end, so that the metadata can't be
+/// recovered from the remaining drives. Blocks on disk I/O.
 pub fn notice_quorum(size: &JournalSize, file_stores: &[Arc<dyn FileStore>]) -> usize {
     let (survey, drives) = (survey::Survey::take(file_stores), file_stores.iter());
     let notice = survey.newest_notice().filter(|it| !it.is_end());
@@ -99,7 +99,8 @@ pub fn notice_quorum(size: &JournalSize, file_stores: &[Arc<dyn FileStore>]) -> 
     size.inherited(drives, notice).notices
 }
 
-/// Returns the newest epoch recorded on any drive, or 0 if there is none. Blocks on the disks.
+/// Returns the newest epoch recorded on any drive, or 0 if there is none. Each restore of a backup
+/// raises the epoch. Blocks on disk I/O.
 pub fn newest_epoch(file_stores: &[Arc<dyn FileStore>]) -> u64 {
     survey::Survey::take(file_stores).newest().0
 }
@@ -111,7 +112,7 @@ pub struct Position {
     pub epoch: u64,
     /// The number of the commit group.
     pub group: u64,
-    /// The group's unique id. Two diverging histories never share one.
+    /// A unique id of the commit group. Two diverging histories never have the same one.
     pub mark: Uuid,
 }
 

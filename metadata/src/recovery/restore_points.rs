@@ -1,18 +1,21 @@
 //! Restore points: states that PostgreSQL has lost but that the journal on the drives still has.
 //!
 //! The database can lose rows through a rollback (such as a failover to a lagging standby), a
-//! restore of an older backup, a truncated table, or a change that bypassed the journal. A *drill*,
-//! which compares the journal with the database, detects the last kind. Such a loss is called a
-//! *break*, and a restore point identifies the journal's last segment before it.
+//! restore of an older backup, a truncated table, or a change that bypassed the journal. A recovery
+//! drill, which replays the journal and compares it with the database, detects the last kind. This
+//! module calls any such loss a *break*. The journal is a series of files (segments), and a restore
+//! point identifies the last segment before the break.
 //!
-//! While a point is kept, its journal files are retained and no object data is deleted. The
-//! database may be rolled back again and lose its record of the point. So the drives also record
-//! each point, and the newer record wins. See `docs/internals/adr/0028-a-journal-of-postgresql.md`
-//! for the reasons.
+//! A new point is *open*: the operator has yet to choose between its state and the database. After
+//! that choice, the point is kept until it expires or the operator releases it. While a point is
+//! open or kept, its journal files are retained and no object data is deleted.
 //!
-//! A *segment* is one increment of the journal. The *epoch* is a number that rises with each
-//! restore or rollback. The database must then *claim* the drives again, which means recording its
-//! new epoch on them.
+//! The database may be rolled back again and lose its record of the point. So the drives also
+//! record each point, and the newer record wins. See
+//! `docs/internals/adr/0028-a-journal-of-postgresql.md` for the reasons.
+//!
+//! The *epoch* is a number that rises with each restore or rollback. The database then writes its
+//! new epoch to the drives.
 
 pub(crate) mod ledger;
 mod methods;
@@ -30,14 +33,15 @@ use crate::recovery::row_journal::{SegmentId, rfc3339};
 /// hexadecimal names.
 const FILE_PREFIX: &str = "ffff-1-";
 
-/// The last state before a break.
+/// The last state of the metadata before the database lost rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestorePoint {
     /// When the break was noticed, in seconds since 1970. It identifies the point.
     pub(crate) break_seconds: u64,
     /// How the database lost the state.
     pub cause: Cause,
-    /// The point is the newest state that can be recovered up to this segment, from any region.
+    /// The last journal segment before the break. The point's state is the newest one that any
+    /// region's journal can rebuild without going past this segment.
     pub last: SegmentId,
     /// The state contains everything that was committed before this time.
     pub taken_ms: u64,
@@ -67,23 +71,25 @@ pub enum Cause {
     Drill = 5,
 }
 
-/// A database that is about to claim the drives in a new epoch.
+/// A database that is about to begin a new epoch and write it to the drives.
 #[derive(Debug, Clone, Copy)]
 pub struct NewEpoch {
     /// Its current epoch.
     pub epoch: Epoch,
-    /// Whether the drives belong to it yet.
+    /// Whether the drives already belong to this database, or it is still waiting to take them over
+    /// after a restore or rollback.
     pub claim: Claim,
     /// The number of the new epoch.
     pub number: u64,
     /// Whether the database was rolled back without a `restore` or `take-over`.
     pub is_rollback: bool,
-    /// The approximate time of the database's state. The database regularly issues a counter (a
-    /// *mark*) to each drive, and this is when it last did so.
+    /// The approximate time of the database's state. The database regularly writes a counter to
+    /// each drive to detect rollbacks, and this is when it last did so.
     pub marked_ms: u64,
 }
 
-/// A truncation that the journal's writer found in the queue.
+/// A `TRUNCATE` of a table. The journal's writer finds it in `journal_queue`, the table in which
+/// triggers collect the changes for the journal.
 #[derive(Debug, Clone)]
 pub(crate) struct Truncation {
     pub(crate) table: String,
@@ -93,15 +99,15 @@ pub(crate) struct Truncation {
     pub(crate) last: SegmentId,
 }
 
-/// Why S3 requests are refused although the database works.
+/// Why S3 requests are refused although the database is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hold {
-    /// Listings and object requests are refused, because the database has never had a drive. It may
-    /// be replacing a lost database, and a mirroring client that gets an empty listing erases its
-    /// copy. A new cluster's buckets can still be set up.
+    /// The database has never had a drive, and no used drives have been seen. Listings and object
+    /// requests are refused. The database may be replacing a lost one, and a mirroring client that
+    /// gets an empty listing erases its own copy. A new cluster's buckets can still be set up.
     NoDrives,
-    /// All requests are refused, because the database has never had a drive but a node has drives
-    /// that were already used.
+    /// The database has never had a drive, but a storage node has drives that were already used. So
+    /// the database is probably the empty replacement of a lost one. All requests are refused.
     Empty,
     /// Writes are refused, because they would be lost if the operator returns to the newer state on
     /// the drives.
@@ -140,14 +146,14 @@ impl Cause {
         }
     }
 
-    /// Whether the database began a new epoch, so that all of the former epoch belongs to the lost
-    /// state.
+    /// Whether the database began a new epoch with this break. If so, every segment of the former
+    /// epoch belongs to the lost state.
     const fn ends_epoch(self) -> bool {
         matches!(self, Self::Rollback | Self::OldDatabase | Self::Replaced)
     }
 
-    /// Whether the operator must name the point explicitly to continue without its state, because
-    /// the loss may be large and was probably not intended.
+    /// Whether the operator must pass `--discard NAME` to continue with the database and give up
+    /// the point's state. This is required if the loss may be large and was probably not intended.
     pub const fn needs_explicit_discard(self) -> bool {
         matches!(self, Self::OldDatabase | Self::Truncated | Self::Drill)
     }

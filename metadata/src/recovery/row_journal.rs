@@ -1,9 +1,10 @@
 //! The asynchronous journal on the drives, from which the PostgreSQL database can be rebuilt.
 //!
-//! Triggers copy each changed row into a queue. A *segment* contains the rows committed between two
-//! snapshots. It may also contain the next pages of a *walk*, an incremental copy of all tables.
-//! Each segment names the previous one as its parent. Replaying the *chain* from the start of a
-//! finished walk to any later segment gives the tables as of that segment's snapshot.
+//! Triggers copy each changed row into a queue table. A *segment* is a journal file with the rows
+//! committed between two database snapshots. It may also contain the next pages of a *walk*, an
+//! incremental copy of all tables. Each segment names the previous one as its parent, so the
+//! segments form a *chain*. Replaying the chain from the start of a finished walk to any later
+//! segment gives the tables as of that segment's snapshot.
 //!
 //! Each region has its own chain. A segment is stored first, and then confirmed in the database if
 //! its parent is still the last segment. A segment that is never confirmed stays outside the chain,

@@ -2,8 +2,8 @@
 //! publishes all writes.
 //!
 //! An atomic *group* is a set of writes that become visible together. Until its commit, the writes
-//! are *staged*: stored but invisible. The *release queue* holds removed versions and ended uploads
-//! whose slices a worker deletes in small batches.
+//! are *staged*: stored but invisible. The *release queue* holds removed versions and ended
+//! uploads, whose slices (references to stored bytes) a worker deletes in small batches.
 //!
 //! Keys are locked in sorted order, so that two groups never deadlock. The statements for a hundred
 //! keys are sent in one message, because a round trip may take 80 ms. Replaced versions go to the

@@ -168,8 +168,8 @@ impl<'s> Staging<'s> {
             last_modified_ms: tx.now_ms(),
             checksum: None,
         };
-        // The bytes of a completed upload already count against the bucket's quota, since its parts
-        // were uploaded.
+        // The bytes of a completed upload already count against the bucket's quota, because they
+        // were counted when its parts were uploaded.
         let counted = if write.event == ChangeEvent::Complete {
             write.size
         } else {

@@ -111,8 +111,7 @@ pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Whether any of a group's bytes are *owed* to another region, which means that they still have to
-/// be copied there.
+/// Whether any of a group's bytes still have to be copied to another region.
 pub(crate) async fn has_pending_copies(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -18,7 +18,7 @@ use crate::objects::heads::{self, Floor};
 use crate::sql::{Reads, Tx};
 
 /// The wait between raising the floor and deleting heads. It is far longer than a statement may run
-/// (30 s), and than a clock is expected to go back.
+/// (30 s), and far longer than any expected backward step of a clock.
 const WAIT_MS: u64 = 3_600_000;
 
 /// How much a round raises the floor. A key whose sequence is further above the floor than this is

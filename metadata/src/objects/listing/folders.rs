@@ -11,16 +11,17 @@ use crate::objects::listing::{NEWEST, visible_from};
 use crate::objects::lookup::versions::{read_listed, version_columns};
 use crate::sql::{Row, Tx, values};
 
-/// The position of the delimiter $4 in the part of the key after the prefix. That part starts at
-/// byte $3 (1-based).
+/// The column `at`: the position of the delimiter $4 in the part of the key after the prefix, or 0
+/// if that part has no delimiter. The part starts at byte $3 (1-based).
 macro_rules! at {
     () => {
         "position($4 IN substr(key, CAST($3 AS INTEGER))) AS at"
     };
 }
 
-/// The smallest key that can follow an entry. $5 is the smallest string after all strings that
-/// start with the delimiter.
+/// The smallest key that can follow an entry of the page: the first key after its common prefix if
+/// it has one, otherwise the first key after its own. $5 is the smallest string after all strings
+/// that start with the delimiter.
 macro_rules! behind {
     ($key:literal) => {
         concat!(

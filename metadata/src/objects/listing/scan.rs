@@ -2,9 +2,9 @@
 //!
 //! The scan fetches as many rows as the page may still need. When a key rolls up into a common
 //! prefix, the scan continues after the last key with that prefix. A prefix therefore costs one
-//! row, however many keys it contains. With a delimiter, the first fetch is one row, and the batch
-//! doubles while the rows are useful. This keeps the wasted rows within a small multiple of the
-//! page size.
+//! row, however many keys it contains. With a delimiter, the first fetch is one row. The batch size
+//! then doubles while the rows are listed on their own and not rolled up. This keeps the wasted
+//! rows within a small multiple of the page size.
 
 use std::future::Future;
 
@@ -22,7 +22,7 @@ const FIRST_BATCH: usize = 1;
 pub(crate) enum Position<T> {
     /// At this key.
     From(Vec<u8>),
-    /// Within this key, after the row with this mark.
+    /// Within this key, after the row that the second field identifies (a `Source::Mark`).
     Within(Vec<u8>, T),
 }
 

@@ -11,9 +11,9 @@ use crate::objects::lookup::slices::{self, PackedSlice, join_local_placement};
 use crate::objects::lookup::versions;
 use crate::sql::{Tx, values};
 
-/// Selects a version and its slice. The slice reader expects the end of the previous slice and the
-/// start of the next one. This slice covers the whole version, so its own start and the version's
-/// size are selected instead.
+/// Selects the columns of a version and its slice. `slices::placed` expects two columns with the
+/// end of the previous slice and the start of the next one. This slice covers the whole version, so
+/// its own start and the version's size are selected in their place.
 macro_rules! select_from {
     () => {
         concat!(

@@ -11,8 +11,8 @@ use crate::objects::methods::unpack_slice;
 /// Many objects at once.
 impl Metadata {
     /// Returns the current objects of up to 1000 keys, in no particular order, using one statement.
-    /// An object comes with its slice if it has only one, and that slice is in this region and at
-    /// most `max_len` bytes long.
+    /// An object is returned with the location of its bytes if they are a single slice (a range of
+    /// one blob) that is stored in this region and is at most `max_len` bytes long.
     #[boxed]
     pub async fn find_many(
         &self,

@@ -162,7 +162,8 @@ pub(crate) async fn blobs_in_all_regions(
     rows.iter().map(read_in_region).collect()
 }
 
-/// Reads a slice from the columns that [`slices`] selects, as seen from `region`.
+/// Reads a slice and its placement from the columns that [`slices`] selects. `region` is the
+/// reader's own region.
 ///
 /// # Errors
 /// `Lost` if its bytes were only in a region that was given up for good.

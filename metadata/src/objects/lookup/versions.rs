@@ -22,8 +22,8 @@ macro_rules! is_visible {
 pub(crate) use is_visible;
 
 /// A subquery for the next `$limit` rows of `$table` in a bucket after a key and sequence, newest
-/// first within a key. It is a union because, with a single condition, a page would read all
-/// earlier versions of its first key.
+/// first within a key. The subquery is a union because, with a single condition, each page would
+/// read all versions of its first key that earlier pages have returned.
 macro_rules! versions_after {
     ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
         $crate::objects::lookup::versions::versions_after!(

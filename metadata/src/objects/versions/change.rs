@@ -4,7 +4,7 @@
 //! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
 //! *sequence*). The *null version* is the one version of a key that is written without versioning.
 //! A *fallback* is an overwritten version that is kept until its replacement has reached the other
-//! regions.
+//! regions. A bucket's *history* is the past states that it keeps for snapshots.
 //!
 //! A single write sends its statements at once. An atomic group first decides the changes of all
 //! its keys, and then sends many in one message.
@@ -43,16 +43,17 @@ pub(crate) enum Kind<'c> {
     ),
     /// Removes a version, if its lock allows that. The next newest becomes current.
     Remove(&'c ExistingVersion, Bypass, Logged<'c>),
-    /// An import removes a version that it copied earlier and that the source no longer has in that
-    /// form.
+    /// An import removes a version that it copied earlier, because the source has since changed or
+    /// deleted that version.
     Retract(&'c ExistingVersion),
     /// A client deletes an unversioned object that an import has not copied yet. There is no row to
     /// remove, so the delete is recorded to hide the source's object.
     Hide(Logged<'c>),
-    /// Adds an imported version, or a replica beneath newer versions, at the head's sequence.
+    /// Adds an imported version, or a replicated version that is older than existing ones. The
+    /// version gets the sequence that the caller has put in the head.
     Adopt(&'c NewVersion<'c>, Position<'c>),
-    /// A fork (a writable clone of another bucket) gets its own row for an object that it has so
-    /// far read from that bucket.
+    /// Gives a fork (a writable clone of another bucket) its own row for an object that the fork
+    /// has so far read from the original bucket.
     Inherit(&'c NewVersion<'c>),
     /// Changes a version's attributes.
     Update(&'c Version, Edit<'c>),
@@ -60,8 +61,8 @@ pub(crate) enum Kind<'c> {
     Lock(&'c ExistingVersion, LockEdit, Logged<'c>),
     /// An import gives a version the lock that it has at the source.
     SourceLock(&'c Uuid, LockEdit),
-    /// Gives a version the head's sequence, which frees a lower number for an older replica that
-    /// arrived late.
+    /// Moves a version up to the head's sequence. This frees its old sequence for an older
+    /// replicated version that arrived late.
     Reorder(&'c Version),
 }
 
@@ -125,7 +126,7 @@ pub(crate) struct KeyChange<'c> {
     /// The version that the change removes, and what happens to its bytes.
     removed: Option<(Unlocked, Disposal)>,
     classes: Option<(ClassChange, Uuid)>,
-    /// Copies to regions that need the version only after this change.
+    /// Copies to the regions that need the version because of this change.
     pub(super) copies: Option<(CopyPlan, StoredBytes, CopyPriority)>,
 }
 
@@ -159,8 +160,8 @@ impl<'c> KeyChange<'c> {
                 undo_log::check_admitted(bucket, new)?;
                 if let Some(old) = before.replaced(bucket) {
                     // Only the current version becomes a fallback. If the replaced null version is
-                    // noncurrent, the lagging region still has the previously current version,
-                    // which is not removed.
+                    // noncurrent, a region that lags can still serve the previously current
+                    // version, which this write does not remove.
                     if new.has_pending_copies && old.is_current && !old.is_marker {
                         disposal = Disposal::Fallback;
                     }
@@ -215,15 +216,15 @@ impl<'c> KeyChange<'c> {
         })
     }
 
-    /// Records the change as coming after `cut`, a state of the bucket that a snapshot can refer
-    /// to. A transaction that changes several keys passes the same cut for all of them, so that a
-    /// snapshot has all of its changes or none.
+    /// Records the change as coming after `cut`. A cut is a boundary in the bucket's history, at
+    /// which a snapshot can be read. A transaction that changes several keys passes the same cut
+    /// for all of them, so that a snapshot has all of its changes or none.
     pub(crate) fn after(self, cut: AfterCut) -> Self {
         Self { cut, ..self }
     }
 
-    /// Checks the quota and sends the change after the writes `other_writes`. Returns the number of
-    /// rows that each of those changed.
+    /// Checks the quota, and sends `other_writes` followed by the change. Returns the number of
+    /// rows that each of `other_writes` changed.
     pub(crate) async fn run(&self, tx: &mut Tx<'_>, other_writes: Writes<'_>) -> Result<Counts> {
         if self.is_limited_by_quota() {
             quota::check(tx, self.target.bucket, self.growth()).await?;

@@ -29,7 +29,8 @@ use crate::uploads::release::{self, KeyOrigin};
 /// about 50 ms.
 pub(crate) const ROWS_AT_ONCE: u64 = 250;
 
-/// The writes of a batch that drop an owner's rows, each up to [`ROWS_AT_ONCE`].
+/// Handles to the statements in a batch that remove an owner's rows. Each statement affects at most
+/// [`ROWS_AT_ONCE`] rows.
 pub(crate) struct SliceRemoval {
     owner: Uuid,
     counts: [CountHandle; 3],
@@ -64,8 +65,8 @@ impl SliceRemoval {
 pub(crate) enum Disposal {
     /// This transaction frees them.
     Now,
-    /// They become a part of an upload in the release queue. For transactions that remove many
-    /// versions.
+    /// The bytes are queued for release, as one part of an upload in the release queue. This is for
+    /// transactions that remove many versions.
     Queued { upload: Uuid, part_number: u32 },
     /// The overwritten version keeps them until the new version has been copied to the other
     /// regions.
@@ -76,8 +77,8 @@ pub(crate) enum Disposal {
 
 impl Disposal {
     /// Returns the disposal to use in `bucket`. If the bucket has history (snapshots), the bytes
-    /// are kept, and the history worker frees them later. A fallback stays a fallback, and passes
-    /// to the history when it ends.
+    /// are kept, and the history worker frees them later. `Fallback` is left unchanged, and its
+    /// bytes pass to the history once the other regions have the new version.
     pub(super) fn within(self, bucket: &Bucket) -> Self {
         let is_kept = bucket.mode.has_history() && !mutant::active(Mutant::FreeSnapshotBytes);
         if is_kept && self != Self::Fallback {
@@ -87,7 +88,8 @@ impl Disposal {
         }
     }
 
-    /// Passes the version's slices to their next holder, if they have one.
+    /// Returns the statement that transfers the version's slices to the release queue, the history
+    /// or a fallback. Returns `None` if the slices are freed now.
     pub(super) fn hand_over<'w>(&'w self, uid: &'w Uuid, now_ms: u64) -> Option<Statement<'w>> {
         match self {
             Self::Now => None,

@@ -1,11 +1,15 @@
-//! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must
-//! be considered for each.
+//! The effects of each kind of change to a key (`Kind` in `change.rs`). Each effect is one
+//! exhaustive match, so a new kind does not compile until every effect handles it.
 //!
-//! The effects are on the key's rows, the undo log of snapshots, the change log, a running import,
-//! copies to regions, quotas and lifecycle. A key's *head* is its row in `heads`, which serves as
-//! its lock and counts its changes (its *sequence*). A *fallback* is an overwritten version that is
-//! kept until its replacement has reached the other regions. A region's *safe point* is the newest
-//! state of the bucket of which it has all objects.
+//! A change can affect the key's rows, the undo log from which snapshots are read, the change log,
+//! a running import, copies to regions, quotas and lifecycle due times.
+//!
+//! - A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
+//!   *sequence*).
+//! - A *fallback* is an overwritten version that is kept until its replacement has reached the
+//!   other regions.
+//! - A region's *safe point* is the newest state of the bucket of which the region has all objects.
+//! - A *fork* is a writable clone of another bucket.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -50,7 +54,8 @@ impl KeyChange<'_> {
             (&self.target, &self.checksummed_json, head.last_modified_ms);
         match self.kind {
             Write(new, before, dating) => {
-                // Other stores order a key's versions by date, so no two may have the same date.
+                // The bucket replicates to other stores, which order a key's versions by date. So
+                // no two versions may have the same date.
                 if bucket.mode.has_routes {
                     writes.push(heads::advance_clock(bucket.id, key, at_ms));
                 }
@@ -64,7 +69,8 @@ impl KeyChange<'_> {
             }
             Remove(old, ..) | Retract(old) if !old.is_current => {}
             Remove(old, ..) | Retract(old) => {
-                // This may have been the key's last version, and always is without versioning.
+                // This may have been the key's last version, and in an unversioned bucket it always
+                // is. So queue the key's head for deletion.
                 writes.push(heads::queue(bucket.id, key, tx.now_ms()));
                 if bucket.versioning != Versioning::Unversioned {
                     writes.push(rows::promote_next(bucket.id, key, &old.uid));
@@ -112,7 +118,7 @@ impl KeyChange<'_> {
             // Snapshots don't record object locks. Nor do they keep the old storage class: a
             // lifecycle transition re-encodes the blobs, which the snapshots share.
             Lock(..) | SourceLock(..) | Update(_, Class(..)) => return None,
-            // An importing bucket has no history.
+            // A bucket has no snapshots while it is being imported.
             Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
             Adopt(_, Position::Current(_)) => return None,
         };
@@ -120,7 +126,8 @@ impl KeyChange<'_> {
         undo_log::record(&self.target, visible, self.cut, change)
     }
 
-    /// Builds the change log row, which feeds notifications, change feeds and links.
+    /// Builds the change log row, which feeds notifications, change feeds and replication to other
+    /// buckets.
     pub(super) fn change_log(&self) -> Option<Statement<'_>> {
         // The bucket is locked, so its notification rules can't change before this commits.
         let mut sql =
@@ -194,12 +201,14 @@ impl KeyChange<'_> {
             Write(..) => None,
             // These are the import's own changes.
             Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => None,
-            // An importing bucket is no fork, receives no replicas and runs no lifecycle rules.
+            // A bucket that is being imported is not a fork, receives no replicas and runs no
+            // lifecycle rules.
             Inherit(_) | Reorder(_) | Update(_, Class(..)) => None,
         }
     }
 
-    /// Keeps a region's lag accurate when a noncurrent version is removed before the region has it.
+    /// When a noncurrent version is removed before a region has it, passes the age of its pending
+    /// copy to the next version. This keeps the region's reported lag accurate.
     pub(super) fn pending_copies(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
         let WriteTarget { bucket, key, .. } = self.target;
         match self.kind {
@@ -258,7 +267,7 @@ impl KeyChange<'_> {
         }
     }
 
-    /// Sets the lifecycle dates that depend on the key's state after the change.
+    /// Sets the lifecycle due times that depend on the key's state after the change.
     pub(super) async fn update_lifecycle(&self, tx: &mut Tx<'_>) -> Result<()> {
         let WriteTarget { bucket, key, .. } = self.target;
         match self.kind {
@@ -279,16 +288,18 @@ impl KeyChange<'_> {
             // The end of an import sets the due times of all versions. A fork has no lifecycle
             // rules.
             Adopt(..) | Retract(_) | Hide(_) | Update(_, SourceTags(..)) | Inherit(_) => Ok(()),
-            // A write's own statements set the due times. The lifecycle worker sets that of a
-            // version that it transitions.
+            // A write's own statements set the due times. After a transition, the lifecycle worker
+            // sets the version's due time.
             Write(..) | Update(_, Class(..)) => Ok(()),
-            // No rule depends on these. A version that is due but locked is checked daily.
+            // No lifecycle rule depends on these changes. A version that is due but locked is
+            // checked daily.
             Update(_, Acl(_)) | Lock(..) | SourceLock(..) | Reorder(_) => Ok(()),
         }
     }
 }
 
-/// Describes a change for the key's history, which has it only if the undo log records it.
+/// Describes a change for the key's history. The description is stored only if the change also gets
+/// an undo log entry.
 pub(super) fn recorded(target: &WriteTarget<'_>, kind: Kind<'_>) -> Option<RecordedChange> {
     let (action, logged, uid, size) = match kind {
         Write(new, ..) if new.is_marker => (Action::Deleted, Some(new.logged), Some(new.uid), None),

@@ -4,9 +4,11 @@
 //!
 //! A command locks a key ([`write`](mod@write)) and describes its change as a [`Kind`].
 //! [`KeyChange`] turns that into statements, and `effects.rs` decides what else each kind changes.
-//! The statements on `versions` are private, so no command can skip an effect. Two things need no
-//! `KeyChange`: the lifecycle date, which only schedules a check ([`dating`]), and [`slices`],
-//! which also belong to parts, fallbacks and history.
+//! The statements on `versions` are private, so no command can skip an effect.
+//!
+//! Two kinds of write need no `KeyChange`. [`dating`] sets a version's lifecycle due time, which
+//! only schedules a check. [`slices`] writes slices, which also belong to upload parts and to
+//! removed versions that are still kept.
 
 mod change;
 pub(crate) mod dating;

@@ -1,5 +1,9 @@
 //! All statements that write `versions`. A writer holds the key's lock, unless it only sets the
-//! time of the next lifecycle check. Only `KeyChange` and `dating` use them.
+//! time of the next lifecycle check. Only `KeyChange` and the module `dating` (lifecycle due times)
+//! use these statements.
+//!
+//! On PostgreSQL, concurrent commands may share one transaction. `in_sets` gives a statement a
+//! second form, with array parameters, that does the work for all those commands at once.
 
 use uuid::Uuid;
 
@@ -55,7 +59,7 @@ fn insertion<'w>(
     .after_earlier_writes()
 }
 
-/// Inserts an imported or replicated version beneath others.
+/// Inserts an imported or replicated version as a noncurrent version.
 pub(super) fn insert_noncurrent<'w>(
     version: &'w NewVersion<'w>,
     target: &WriteTarget<'w>,
@@ -144,7 +148,7 @@ pub(super) fn set_lifecycle_due(uid: &Uuid, due_ms: Option<u64>) -> Statement<'_
     )
 }
 
-/// Sets the lifecycle date unless it is earlier already.
+/// Sets the lifecycle due time to `due_ms`, unless it is already earlier.
 pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
     Statement::new(
         "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1 \
@@ -153,8 +157,9 @@ pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
     )
 }
 
-/// Like `advance_lifecycle_due`, for the version that has `newer` newer versions. `due_ms` is the
-/// transaction's time, so it is the same for all commands that share the transaction.
+/// Like `advance_lifecycle_due`, for the key's version that has exactly `newer` newer versions.
+/// `due_ms` is the transaction's time, so it is the same for all commands that share the
+/// transaction.
 pub(super) fn advance_lifecycle_due_of_nth(
     bucket: BucketId,
     key: &[u8],

@@ -1,7 +1,8 @@
 //! All writes to `slices` and `object_parts`.
 //!
-//! The *owner* of a slice is a version or an upload's part. A statement's *set form* does its work
-//! for several commands at once (see [`crate::sql::set`]).
+//! The *owner* of a slice is a version or an upload's part. On PostgreSQL, concurrent commands may
+//! share one transaction. A statement's *set form* does its work for all of them at once (see
+//! [`crate::sql::set`]).
 //!
 //! A slice is a reference to a byte range of a blob. A writer that adds a slice must hold the
 //! blob's lock in shared mode, or publish the blob. A writer that removes a slice must insert a row
@@ -42,8 +43,8 @@ pub(crate) fn copy<'w>(from: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
     .map(|sql| Statement::new(sql, values![from, to]))
 }
 
-/// The set form of deleting each owner's last rows. Nothing else changes these rows, so their
-/// `ctid`s stay valid.
+/// The set form of the statement that deletes an owner's last rows from `$table`. Nothing else
+/// changes these rows, so their `ctid`s stay valid.
 macro_rules! delete_last {
     ($table:literal, $order:literal) => {
         concat!(

@@ -5,7 +5,8 @@
 //! that orders the key's changes) and Last-Modified, so neither depends on ids or on a clock that
 //! may go back.
 //!
-//! A statement's *set form* does its work for several commands at once (see [`crate::sql::set`]).
+//! On PostgreSQL, concurrent commands may share one transaction. A statement's *set form* does its
+//! work for all of them at once (see [`crate::sql::set`]).
 
 use uuid::Uuid;
 
@@ -31,7 +32,8 @@ pub(crate) struct Head {
     pub(crate) last_modified_ms: u64,
     /// The transaction id under which the change is logged. See the schema.
     pub(crate) transaction_id: u64,
-    /// The time of the change. An imported or replicated version has a different Last-Modified.
+    /// The time of the change. For an imported or replicated version, this differs from
+    /// `last_modified_ms`.
     pub(super) changed_ms: u64,
     /// Whether this write stalled, and a later request has changed the key meanwhile. See
     /// [`crate::objects::write_order`].
@@ -71,7 +73,8 @@ pub(crate) struct NewVersion<'v> {
 
 /// Locks the keys that `$source` selects, by creating each head or raising its sequence.
 ///
-/// A recorded arrival time that is over a minute ahead came from a wrong clock, and is discarded.
+/// The head also records when the key's latest request arrived. A recorded arrival time that is
+/// over a minute in the future came from a wrong clock, and is discarded.
 macro_rules! locked_head {
     ($source:expr) => {
         concat!(
@@ -90,8 +93,9 @@ macro_rules! locked_head {
     };
 }
 
-/// The set form of `locked_head!`, which locks in key order. `$bucket` selects the `bucket_id` of a
-/// `member` that is to be locked.
+/// The set form of `locked_head!`. It locks the keys in sorted order. `member` is a command's index
+/// in the array parameters. `$bucket` selects that command's `bucket_id`, or no row if its key is
+/// not to be locked.
 macro_rules! locked_heads {
     ($bucket:literal) => {
         concat!(

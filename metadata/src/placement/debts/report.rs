@@ -10,10 +10,10 @@ use crate::error::Result;
 use crate::placement::{debts, placements};
 use crate::sql::Tx;
 
-/// Records each debt whose blob is live and whose placement still matches the report. A fragment
-/// that has moved since needs no repair. The blob and its placement stay locked until the debt is
-/// inserted, because otherwise the blob could be deleted in between, and the debt would stay
-/// forever.
+/// Records each debt whose blob is live and whose placement (the record of the blob's drives) still
+/// has the fragment on the reported drive. A fragment that has moved since needs no repair. The
+/// blob and its placement stay locked until the debt is inserted. Otherwise the blob could be
+/// deleted in between, and the debt would stay forever.
 #[boxed]
 impl Apply for ReportDebts {
     type Outcome = ();

@@ -23,8 +23,8 @@ pub(crate) struct CurrentPlacement {
 pub(crate) struct Placed {
     pub(crate) len: u64,
     pub(crate) placement: PackedPlacement,
-    /// The placement's debts, ordered by fragment index, each with the number of the drive that it
-    /// was meant for.
+    /// The placement's debts, ordered by fragment index, each with the number of the drive that
+    /// should hold the fragment.
     pub(crate) debts: Vec<(FragmentDebt, u32)>,
 }
 
@@ -42,7 +42,7 @@ static DEBTS: ListSql = ListSql::new(
      WHERE blob_id {IN_LIST} ORDER BY blob_id, region, generation, fragment_index",
 );
 
-/// The placements in all regions of those `blobs` that are live.
+/// Returns the placements of the live blobs among `blobs`, in all regions.
 pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<CurrentPlacement>> {
     if blobs.is_empty() {
         return Ok(Vec::new());

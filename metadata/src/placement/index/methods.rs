@@ -3,7 +3,8 @@
 //! A *placement set* is the blobs that have the same layout, drives and missing fragments. The
 //! placement index counts and lists the members of each set. Changed blobs wait in a queue until an
 //! update moves them to their new sets. A *walk* is a paged iteration over sets, or over their
-//! members. A *debt* is the record of a missing fragment.
+//! members. A *debt* is the record of a missing fragment. A set's *rank* is the priority that the
+//! caller gave it in a walk over members.
 
 use std::collections::HashMap;
 
@@ -21,7 +22,8 @@ use crate::repair::{BlobWithDebts, FragmentDebt};
 
 /// Rows that one query of a walk reads.
 const PAGE: usize = 2000;
-/// If the queue is longer, a walk scans the placements instead of keeping all queued ids in memory.
+/// If the queue has more entries than this, a walk scans the placements instead of keeping all
+/// queued ids in memory.
 const LONGEST_QUEUE: i64 = 1_000_000;
 /// Number of blobs in one update. A batch keeps SQLite's writer busy for about ten milliseconds.
 const UPDATE_SQLITE: usize = 500;
@@ -29,8 +31,9 @@ const UPDATE_POSTGRES: usize = 4000;
 /// Number of sets that are interleaved in a walk over members.
 const SETS_AT_ONCE: usize = 16;
 
-/// A blob's sort position in a page of members: the position of its set's rank among the ranks in
-/// the page, and its index in that set. Sorting by this interleaves the sets of one rank.
+/// The sort key of a blob in a page of members. The first field numbers the ranks that occur in the
+/// page, and the second is the blob's index in its set. Sorting by this key interleaves the sets
+/// that have the same rank.
 type MemberOrder = (usize, usize);
 
 /// The placement index.
@@ -79,8 +82,8 @@ impl Metadata {
                 }
                 Stage::End => Stage::End,
             };
-            // If the stage is still the same, it has just read a full page. Return what has been
-            // collected.
+            // If the walk is still in the same stage, it has just read a full page or has ended.
+            // Return the sets collected so far.
             if std::mem::discriminant(&before) == std::mem::discriminant(&walk.stage) {
                 return Ok(std::mem::take(&mut walk.ready));
             }
@@ -256,8 +259,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// The placements in this region of those `blobs` that are live, with their debts, by blob.
-    /// Placements that can't be read are left out.
+    /// Returns this region's placements of the live blobs among `blobs`, with their debts, ordered
+    /// by blob id. Placements that can't be read are left out.
     #[boxed]
     pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<BlobWithDebts>> {
         Ok(self.read_placed(&self.inner.region, blobs).await?.0)

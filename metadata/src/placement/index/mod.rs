@@ -1,10 +1,11 @@
 //! The placement index finds and counts the blobs on a drive without reading all placements.
 //!
-//! Live placements form a *placement set* if they have the same layout, the same drives in any
-//! order, and debts (pending repairs) on the same drives. The index stores the counters and the
-//! members of each set. Writes choose among a bounded number of drive combinations, so the number
-//! of sets depends on the number of drives and not on the number of blobs (ADR 17). A *walk* is a
-//! paged iteration over sets, or over their members.
+//! A *placement* records which drives hold a blob's fragments in one region. Live placements form a
+//! *placement set* if they have the same layout, the same drives in any order, and debts (pending
+//! repairs) on the same drives. The index stores the counters and the members of each set. Writes
+//! choose among a bounded number of drive combinations, so the number of sets depends on the number
+//! of drives and not on the number of blobs (ADR 17). A *walk* is a paged iteration over sets, or
+//! over their members.
 //!
 //! - **The index is derived data.** Triggers queue each blob whose placement, debts or state
 //!   changes. `update.rs` dequeues blobs and updates their index rows from the tables, which is
@@ -123,7 +124,8 @@ pub struct SetWalk {
     pub(crate) ready: Vec<PlacementSet>,
     /// The index's update counter when the walk began.
     pub(crate) updates: u64,
-    /// The queued blobs read so far. `stale` has their number and bytes per former set.
+    /// The queued blobs read so far. The index still counts them in their former sets, so `stale`
+    /// holds their count and bytes by set id, to be subtracted.
     pub(crate) queued: HashSet<BlobId>,
     pub(crate) stale: HashMap<i64, (u64, u64)>,
     pub(crate) set_pages: u64,
@@ -139,7 +141,8 @@ pub(crate) enum Stage {
         after: i64,
         last: i64,
     },
-    /// Reading the index, ordered by urgency and id.
+    /// Reading the index, ordered by set id. Damaged sets are ordered first by urgency: the number
+    /// of further fragments that their members can lose.
     Sets {
         after: (i64, i64),
     },
@@ -182,8 +185,8 @@ impl SetWalk {
     }
 
     /// Whether the finished walk counted each blob exactly once. If not, the index was updated
-    /// during the walk. Blobs that changed then may have been counted twice, or missed unless the
-    /// walk [is complete](Self::is_complete).
+    /// during the walk, and a blob that changed meanwhile may have been counted twice. Such a blob
+    /// may also have been missed, unless the walk [is complete](Self::is_complete).
     pub const fn is_exact(&self) -> bool {
         self.is_exact
     }
@@ -213,8 +216,9 @@ impl SetWalk {
     }
 }
 
-/// A walk over the members of chosen sets of one region; see [`crate::Metadata::next_members`].
-/// Sets of equal rank take turns, so that a page has blobs on many drives.
+/// A walk over the members of chosen sets of one region; see [`crate::Metadata::next_members`]. The
+/// caller gives each set a *rank* (a priority). Sets of equal rank take turns, so that a page has
+/// blobs on many drives.
 #[derive(Debug, Default)]
 pub struct MemberWalk {
     pub(crate) sets: VecDeque<ChosenSet>,

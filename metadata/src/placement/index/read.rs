@@ -76,7 +76,8 @@ pub(crate) async fn memberships(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec
 
 /// A row of `placement_sets`.
 pub(crate) struct SetRow {
-    /// Urgency and set id, used as the cursor for the next page.
+    /// The cursor for the next page: the set's urgency (how many more fragments its members can
+    /// lose, or 0 if it has no debts) and its id.
     pub(crate) position: (i64, i64),
     pub(crate) layout: String,
     pub(crate) drives: Vec<u8>,
@@ -156,8 +157,8 @@ macro_rules! sets_on_drives {
 }
 static ON_DRIVES_SQLITE: ListSql = sets_on_drives!("instr(drives, number) > 0");
 /// Matches drive numbers only at 4-byte boundaries. Otherwise the bytes of drive 256 would match
-/// every set of drive 1. Such false matches could fill several pages. A walk of several pages
-/// proves nothing if the index changes meanwhile, so it could never show that a drive is empty.
+/// every set of drive 1, and such false matches could fill several pages. A read of several pages
+/// may miss blobs if the index changes meanwhile, so it could never prove that a drive is empty.
 static ON_DRIVES_POSTGRES: ListSql = sets_on_drives!(
     "position(number IN drives) > 0 AND (SELECT bool_or(substr(drives, byte, 4) = number) \
      FROM generate_series(1, length(drives), 4) AS byte)"

@@ -187,7 +187,8 @@ async fn reject_unknown_drives(tx: &mut Tx<'_>, current: &mut [CurrentPlacement]
     Ok(())
 }
 
-/// Counts a placement in its set.
+/// Determines the set to which a placement belongs, and adds the placement to that set's entry in
+/// `deltas`.
 fn join(current: CurrentPlacement, deltas: &mut BTreeMap<SetKey, Delta>) -> Member {
     let mut member = Member {
         blob: current.blob,

@@ -6,9 +6,10 @@
 //! by recording the fragment as a stray before writing it, so that a crash leaves no untracked
 //! fragment.
 //!
-//! Both commands lock the blob's row, as repair, the sweep and stray handling do. Concurrent
-//! attempts get different generations. An attempt can switch only if the placement is unchanged
-//! since the attempt began. The fragments of the losing attempt remain recorded as strays.
+//! `BeginMove` and `SwitchPlacement` both lock the blob's row, as repair, garbage collection and
+//! stray deletion do. Concurrent attempts get different generations. An attempt can switch only if
+//! the placement is unchanged since the attempt began. The fragments of the losing attempt remain
+//! recorded as strays.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
@@ -144,9 +145,9 @@ impl SwitchPlacement {
     }
 }
 
-/// Records that a move in this region has ended without a switch. Its fragments can be deleted
-/// after the grace period, which lets late writes finish, instead of at the end of their
-/// reservation. Does nothing if the switch did commit.
+/// Records that a re-encode attempt in this region has ended without a switch. Its fragments can
+/// then be deleted after the grace period, instead of at the end of their reservation. The grace
+/// period lets late writes finish. Does nothing if the switch did commit.
 ///
 /// # Errors
 /// `Unavailable`, `Database`. The written fragments then stay until their reservation expires.

@@ -1,8 +1,9 @@
 //! Re-encode jobs: create, pause, resume or end a job, lease it to one worker at a time, and save
 //! its progress.
 //!
-//! A lease consists of a holder and an expiry time. It only prevents duplicate work. A job's
-//! changes to a blob are safe even if another worker makes them concurrently.
+//! A job is *open* while it is running or paused. A lease consists of a holder and an expiry time.
+//! The lease only prevents duplicate work. A job's changes to a blob are safe even if another
+//! worker makes them concurrently.
 
 use std::slice;
 

@@ -3,10 +3,10 @@
 //! A blob's *owners* are the versions and parts that refer to it. They can be in different storage
 //! classes, and the *hottest* (the one meant for the most frequent reads) decides the layout.
 //!
-//! - **A transaction that changes a blob's owners or their classes adds a row**: a lifecycle
-//!   transition, a copy into another class or policy, a rename to a key that the policy stores
-//!   differently, or a sweep that finds a deleted object's blob still in use. Each region that has
-//!   the blob or a pending copy of it gets a row.
+//! - **A transaction that changes a blob's owners or their classes adds a row.** Such changes are a
+//!   lifecycle transition, a copy into another class or policy, and a rename to a key that the
+//!   policy stores differently. Garbage collection also adds a row when it finds a deleted object's
+//!   blob still in use. Each region that has the blob or a pending copy of it gets a row.
 //! - **A row names no layout.** The region's re-encode worker reads the owners and policies
 //!   afterwards. An extra row is therefore harmless, and processing a blob's last row leaves it
 //!   with the right layout.
@@ -28,7 +28,8 @@ use crate::placement::reencode::LayoutCheck;
 use crate::regions::copying;
 use crate::sql::{ListSql, Row, Statement, Tx, values};
 
-/// Queues the blobs of the slices that meet the first condition, if the second holds.
+/// Queues the blobs of the slices (references to blobs) that match `$slices`, if `$condition`
+/// holds.
 macro_rules! check_slices {
     ($slices:expr, $condition:expr) => {
         concat!(
@@ -65,7 +66,8 @@ macro_rules! has_other_policy {
 }
 pub(crate) use {check_slices, has_class, has_other_policy};
 
-/// The names of the policies of two storage classes, whether or not they exist.
+/// The storage classes before and after a change, each as the name of the policy that would store
+/// it. Those policies need not exist.
 pub(crate) struct ClassChange([String; 2]);
 
 impl ClassChange {
@@ -97,7 +99,8 @@ pub(crate) fn check_copied<'v>(version: &'v Uuid, to: &'v Bucket) -> Statement<'
     Statement::new(sql, values![version, &to.policy])
 }
 
-/// Queues a blob for an owner, which is given as JSON.
+/// Queues a blob that has too little redundancy for `owner`, which is given as JSON. `is_stored`
+/// says whether that owner is already committed.
 pub(crate) fn for_owner<'v>(
     blob: &'v BlobId,
     region: &'v Region,
@@ -111,8 +114,8 @@ pub(crate) fn for_owner<'v>(
 }
 
 /// Queues blobs that have lost an owner, possibly their hottest. An owner without a storage class
-/// is `STANDARD`, and keeps the blob hot. So the query looks at one remaining owner, and skips the
-/// blob if that owner has no class.
+/// is `STANDARD`, and while one remains the layout need not change. So the query looks at one
+/// remaining owner, and skips the blob if that owner has no class.
 pub(crate) static CHECK_AFTER_DROP: ListSql = ListSql::new(
     BLOB,
     concat!(
@@ -126,7 +129,8 @@ pub(crate) static CHECK_AFTER_DROP: ListSql = ListSql::new(
     ),
 );
 
-/// Returns a region's due checks, new checks first, each with its blob's placement still packed.
+/// Returns a region's due checks, new checks first. Each comes with its blob's placement, which
+/// still has drive numbers in place of drive ids.
 pub(crate) async fn due(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -179,7 +183,7 @@ pub async fn pending_layout_checks(tx: &mut Tx<'_>) -> Result<u64> {
         .await
 }
 
-/// Counts a region's checks for committed, underprotected owners, up to `limit`.
+/// Counts a region's checks that name a committed owner with too little redundancy, up to `limit`.
 pub(crate) async fn count_underprotected(
     tx: &mut Tx<'_>,
     region: &Region,

@@ -1,5 +1,5 @@
-//! Queries for re-encoding: the jobs, and a walk over the blobs that a bucket's versions and parts
-//! refer to.
+//! Queries for re-encoding: the jobs, and a walk (a paged scan) over the blobs that a bucket's
+//! versions and parts refer to.
 //!
 //! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
 //! which drives hold a blob's fragments in one region. A *packed* placement lists its drives by
@@ -75,9 +75,10 @@ pub(crate) async fn page(
     Ok(found)
 }
 
-/// Returns a page of the blobs of upload parts. Skips atomic groups, because their upload row has
-/// neither their keys nor their storage classes. The parts are selected first, or PostgreSQL would
-/// join and sort all remaining rows.
+/// Returns a page of the blobs of upload parts. Skips atomic groups (sets of writes that are stored
+/// as an upload), because a group's upload row has neither the keys nor the storage classes of its
+/// writes. A subquery selects the parts first. Otherwise PostgreSQL would join and sort all
+/// remaining rows.
 async fn parts(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -174,8 +175,8 @@ macro_rules! walk {
             later_keys: walk!(keys, $table, ">"),
         }
     };
-    // The versions are chosen first. Without statistics, PostgreSQL would join and sort all that
-    // are left.
+    // A subquery selects the versions first. Otherwise PostgreSQL, without statistics, would join
+    // and sort all remaining versions.
     (keys, $table:literal, $comparison:literal) => {
         walk!(
             concat!(
@@ -202,9 +203,9 @@ macro_rules! walk {
     };
 }
 
-/// Returns a page of the blobs of versions. It reads the live versions first, and then those kept
-/// for snapshots. A version that moves from the first table to the second in between is found
-/// twice, and is returned once.
+/// Returns a page of the blobs of versions. It reads the table `versions` first, and then
+/// `kept_versions` (those kept for snapshots). A version that moves from the first table to the
+/// second between the two reads is found twice, and is returned once.
 async fn versions(
     tx: &mut Tx<'_>,
     region: &Region,

@@ -1,13 +1,14 @@
 //! The progress of re-encode jobs in the regions other than the first.
 //!
-//! The *first region* is the one with which the store was created.
+//! The table `reencode_regions` has one row per job and region. The *first region* is the one with
+//! which the store was created, and has no rows here.
 //!
 //! - **Each region walks the bucket independently** and moves its own placements, so no bytes cross
 //!   regions and no region waits for another. The first region keeps its progress in the job's row,
 //!   as in a single-region store.
 //! - A job gets its rows when it starts. It is done when every region that has drives is done.
-//! - The region's worker lease limits each row to one worker. `holder` only lets a former worker
-//!   detect that its cursor is stale.
+//! - Only one process at a time runs a region's re-encode worker, so each row has one writer. The
+//!   column `holder` only lets a former worker detect that its cursor is stale.
 
 use holdfast_types::Region;
 use uuid::Uuid;

@@ -2,14 +2,14 @@
 //! a stray. The decision is made under the blob's lock, and the record starts the fragment's
 //! quarantine.
 //!
-//! A *stray* is a row that schedules an unused fragment for deletion, and its *quarantine* is the
-//! waiting time until then. To *condemn* a blob id is to make sure that no write can ever publish
-//! it.
+//! A *placement* records which drives hold a blob's fragments. A *stray* is a row that schedules an
+//! unused fragment for deletion, and its *quarantine* is the waiting time until then. To *condemn*
+//! a blob id is to make sure that no write can ever publish it.
 //!
-//! A blob id that has no row is condemned by inserting it into the same table that a publish
-//! inserts into. The primary key lets exactly one of the two succeed. A recorded fragment is not
-//! deleted before its quarantine ends, and even then only after [`super::deletion::CheckStrays`]
-//! has repeated these checks.
+//! A blob id that has no row is condemned by inserting it into `blobs`, where a write would also
+//! insert it. The primary key lets exactly one of the two inserts succeed. A recorded fragment is
+//! not deleted before its quarantine ends, and even then only after
+//! [`super::deletion::CheckStrays`] has repeated these checks.
 
 use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};

@@ -4,9 +4,10 @@
 //! records a missing or damaged fragment for repair. A drive's *mark* is a counter that both the
 //! drive and the database record, to detect that either was rolled back.
 //!
-//! A stray is marked as *doomed* (irrevocably to be deleted) under its blob's lock before it is
-//! deleted, so that a repair cannot start using a fragment that the sweep is deleting. Each command
-//! takes a batch of one drive's strays and sends the same few statements for any batch size.
+//! A stray is flagged as *doomed* (irrevocably to be deleted) under its blob's lock before it is
+//! deleted, so that a repair cannot start using a fragment that the garbage collector is deleting.
+//! Each command takes a batch of one drive's strays and sends the same few statements for any batch
+//! size.
 
 use std::collections::BTreeSet;
 
@@ -25,12 +26,13 @@ use crate::repair::StrayDecision;
 use crate::sql::Tx;
 
 /// Decides which of these strays may be deleted from a drive. `mark` is the drive's current mark.
-/// If this database did not issue it, all strays are kept.
+/// If this database did not issue that mark, all strays are kept.
 pub(crate) struct CheckStrays {
     pub(crate) drive: DriveId,
     pub(crate) mark: Option<Mark>,
     pub(crate) fragments: Vec<FragmentId>,
-    /// How long before the end of their grace period old copies may be deleted.
+    /// How long before the end of their grace period the fragments that a move left behind may be
+    /// deleted.
     pub(crate) sooner_ms: i64,
 }
 
@@ -60,8 +62,8 @@ impl Apply for CheckStrays {
 }
 
 impl CheckStrays {
-    /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that
-    /// nothing needs.
+    /// Locks the blobs. Returns the fragments that a placement lists on this drive, and the
+    /// fragments that no placement or repair needs.
     async fn classify(
         &self,
         tx: &mut Tx<'_>,

@@ -35,15 +35,16 @@ use super::RestoreError;
 pub enum NewerState {
     /// A backup, or an SQLite database.
     File(PathBuf),
-    /// An SQLite database that has been replaced by another. It is used if the newest state does
-    /// not descend from the backup.
+    /// An SQLite database that has been replaced by another. It is read only if the newest state in
+    /// the other locations does not descend from the backup.
     SetAside(PathBuf),
     /// The PostgreSQL database at this URL, and the other databases of its owner on that server. A
     /// restore needs an empty database, so the replaced one has usually been renamed.
     Postgres(String),
 }
 
-/// The access that a restore will result in. The strings are output lines for the operator.
+/// The access rights that the store will have after a restore. The strings are output lines for the
+/// operator.
 #[derive(Debug, Default)]
 pub struct AccessPlan {
     /// Where the newer state was found.
@@ -127,8 +128,9 @@ pub async fn plan_access(
     objects.describe(&old, &mut kept_restrictions, &mut open);
     plan.unencrypted = objects.describe_unencrypted(&old);
     let may_widen = !is_known && !open.is_empty() || !plan.unencrypted.is_empty();
-    // An image without a backup id comes from the journal on the drives. It needs no consent,
-    // because `recover-backup` has put any newer state beside it, where it was compared.
+    // An image without a backup id comes from the journal on the drives. Restoring it needs no
+    // consent. `recover-backup` has saved any newer state next to that image, and that state was
+    // compared above.
     plan.needs_consent = may_widen && old.backup.is_some();
     plan.source = (!names.is_empty()).then(|| names.join(" and "));
     plan.revocations = Revocations::between(&old, &restored, objects.changes);

@@ -1,4 +1,5 @@
-//! Creates and deletes the records of backups.
+//! Creates and deletes the records of metadata backups. A record keeps the data that its backup
+//! refers to from being deleted.
 
 use holdfast_metadata_macros::command;
 use uuid::Uuid;

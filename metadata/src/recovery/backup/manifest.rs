@@ -1,10 +1,10 @@
 //! Backup manifests, which make it possible to read a backup stored in a bucket after the metadata
 //! is lost.
 //!
-//! Such a backup's fragments are on the drives like those of any object, and each records its blob.
-//! The manifest adds the ordered list of the backup's blobs, and the wrapped keys of those that are
-//! encrypted. It is stored as a separate file on every drive. It does not record where the
-//! fragments are, because they move and can be found on the drives.
+//! Such a backup's fragments are on the drives like those of any object, and each fragment records
+//! the id of its blob. The manifest adds the ordered list of the backup's blobs, and the wrapped
+//! keys of the blobs that are encrypted. It is stored as a separate file on every drive. It does
+//! not record where the fragments are, because they move and can be found on the drives.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -16,8 +16,8 @@ use crate::recovery::backup::commands::begin_backup;
 
 /// Backups.
 impl Metadata {
-    /// Records the start of a backup to `place`. Until the backup expires, no data is deleted that
-    /// an image taken from now on refers to.
+    /// Records the start of a backup to `place`. Until the backup expires, no object data is
+    /// deleted that a copy of the metadata taken from now on refers to.
     ///
     /// # Errors
     /// `Exists` (there are too many backups).
@@ -28,9 +28,9 @@ impl Metadata {
         run_command!(self, begin_backup(id, place, keep_ms))
     }
 
-    /// Returns the number of deleted bytes that each backup keeps on the drives. `backups` must be
-    /// newest first, as [`Metadata::backups`] returns them. Bytes that several backups keep count
-    /// for each of them. Reads all garbage rows.
+    /// Returns, for each backup, the bytes of deleted objects that stay on the drives because of
+    /// it. `backups` must be newest first, as [`Metadata::backups`] returns them. Bytes that
+    /// several backups keep count for each of them. Reads all rows of the table `garbage`.
     #[boxed]
     pub async fn bytes_held_by_backups(&self, backups: &[Backup]) -> Result<Vec<u64>> {
         let mut held = Vec::with_capacity(backups.len());

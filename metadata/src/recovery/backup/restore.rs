@@ -178,8 +178,8 @@ const COMPLETE_BACKUP_RECORD: &str =
 
 /// Resets the transaction ids in the change log. PostgreSQL's ids are meaningless in another
 /// database, which might never reach the old values. Setting them to 0 orders the existing rows
-/// before all future ones, and a key's rows stay ordered by their numbers. Readers restart from the
-/// beginning, so they may see a change twice but never miss one.
+/// before all future ones, and a key's rows stay ordered by their change numbers. Readers restart
+/// from the beginning, so they may see a change twice but never miss one.
 const RESET_CHANGE_LOG: [&str; 5] = [
     // The cursors of change feeds are no longer valid.
     "DELETE FROM change_consumers WHERE name LIKE 'feed/%'",

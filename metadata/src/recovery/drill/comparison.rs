@@ -23,7 +23,8 @@ const ONLY_IN_DATABASE: &str = "only in the database";
 
 pub(super) struct Comparison {
     /// The temporary database. Its table `entries` has a row for each compared row. The column
-    /// `cells` is the checksum from the journal, and `live` the one from the database.
+    /// `place` is the table's index, `cells` is the checksum from the journal, and `live` is the
+    /// checksum from the database.
     staging: Connection,
     schema: Schema,
     is_embedded: bool,
@@ -137,8 +138,9 @@ impl Comparison {
             }
         }
         // Drop the tombstones of rows that the database does not have either. A tombstone only
-        // guards against an entry with a lower stamp, and entries arrive in stamp order. Without
-        // this, every row that ever passed through a queue table would take space.
+        // guards against an entry with a lower stamp (the number that orders the journal's
+        // changes), and entries arrive in stamp order. Without this, every row that ever passed
+        // through a queue table would take space.
         let stamp = entries.last().map_or(0, |it| it.change.stamp.cast_signed());
         staging.execute(
             "DELETE FROM entries WHERE cells IS NULL AND live IS NULL AND stamp < ?1",
@@ -225,8 +227,9 @@ impl Comparison {
                 .is_none_or(|it| row <= (&it.table, &it.key))
     }
 
-    /// Returns the checksum of a row. In tables with heartbeats, PostgreSQL's journal records an
-    /// update only if one watched column changes, so only that column is compared.
+    /// Returns the checksum of a row. Some tables are updated constantly by heartbeats. For these,
+    /// PostgreSQL's journal records an update only if one particular column changes
+    /// (`WATCHED_COLUMNS`), so only that column is compared.
     fn checksum(&self, table_index: usize, row: &[Cell]) -> Vec<u8> {
         let table = &self.schema.tables[table_index];
         let watched = WATCHED_COLUMNS

@@ -42,13 +42,13 @@ impl Metadata {
             .filter(|it| !it.is_empty()))
     }
 
-    /// Records a successful drill or the cause of its failure,
-    /// and clears the `request` that was pending when the
-    /// drill began.
+    /// Records a successful drill or the cause of its failure, and clears the `request` that was
+    /// pending when the drill began.
     ///
-    /// After a failure, PostgreSQL's journal starts again with a new copy of all rows (a new
-    /// *chain*), and keeps the old chain. SQLite's journal is left as it is. A new copy would
-    /// replace the old one there, and the damaged side may be the database and not the journal.
+    /// After a failure, PostgreSQL's journal starts a new *chain* (a copy of all rows, followed by
+    /// the later changes), and keeps the old chain. SQLite's journal is left as it is. There a new
+    /// copy would replace the old one, which may be the only intact one if the database is the
+    /// damaged side.
     #[boxed]
     pub async fn finish_drill(
         &self,

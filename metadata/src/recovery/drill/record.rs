@@ -37,7 +37,7 @@ pub struct DrillPass {
     pub(super) end: Option<Cursor>,
 }
 
-/// A drill that showed a recovery to be wrong or impossible.
+/// A drill that showed that a recovery from the journal would fail or give wrong rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrillFailure {
     /// When it was recorded.
@@ -56,8 +56,9 @@ impl DrillPass {
 }
 
 impl DrillRecord {
-    /// Returns whether the next drill is due. Each range reads the whole journal, so a day passes
-    /// between ranges.
+    /// Returns whether the next drill is due. Each drill reads the whole journal, so a day passes
+    /// between ranges, and a week after the last range. After a failure the pause is an hour, and
+    /// it doubles with each further failure.
     pub fn is_due(&self, now_ms: u64) -> bool {
         let (last_ms, pause_ms) = match (&self.failure, &self.passed) {
             (Some(failure), _) => (failure.at_ms, HOUR_MS << failure.repeats.min(7)),

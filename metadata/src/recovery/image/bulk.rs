@@ -25,7 +25,7 @@ const INDEXES: &str = "SELECT \
 pub(super) struct BulkLoad {
     /// The tables whose indexes were dropped.
     tables: Vec<String>,
-    /// The statements that build the indexes of the last of them.
+    /// The statements that rebuild the indexes of the last table in `tables`.
     index_builds: Vec<String>,
     /// The statements that enable the triggers again.
     enable_triggers: Vec<String>,
@@ -61,8 +61,8 @@ impl BulkLoad {
                 .fetch_all(&mut *connection)
                 .await?;
             let (drops, index_builds): (Vec<_>, Vec<_>) = indexes.into_iter().unzip();
-            // Build the previous table's indexes now instead of at the end, so that the share of
-            // the image read reflects the progress.
+            // Build the previous table's indexes now instead of at the end, so that the fraction of
+            // the image read so far is a good measure of the load's progress.
             run(
                 connection,
                 &std::mem::replace(&mut self.index_builds, index_builds),

@@ -1,4 +1,5 @@
-//! One value of one column, in the three types that the schema uses, as bytes.
+//! The binary encoding of a *cell*: one value of one column, in one of the three types that the
+//! schema uses.
 //!
 //! ```text
 //! 0                       NULL

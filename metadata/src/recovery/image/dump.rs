@@ -1,5 +1,5 @@
-//! Writes an image, the format of backups and of the journal's base: all rows of all tables of one
-//! snapshot, in chunks.
+//! Writes an *image*: all rows of all tables of one database snapshot, in chunks. Backups are
+//! images, and so is the copy of the database from which the journal on the drives starts.
 //!
 //! It uses the database's own snapshot, so writes continue meanwhile.
 

@@ -44,8 +44,10 @@ pub enum Source {
     Postgresql,
 }
 
-/// An image's header. `epoch`, `group` and `mark` are the database's position in its history (see
-/// `journal::Position`), and `term` is the journal's term at that time.
+/// An image's header. `epoch`, `group` and `mark` are the database's position in its history: a
+/// number that each restore raises, and the number and unique id of the last commit (see
+/// `journal::Position`). `term` is the journal's term at that time, a number that rises whenever
+/// the journal moves to other drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Header {
@@ -114,7 +116,7 @@ pub struct ImageInfo {
     pub taken_ms: u64,
     /// The kind of database that it was taken from.
     pub source: Source,
-    /// The metadata's epoch at that time.
+    /// The metadata's epoch at that time. Each restore raises the epoch.
     pub epoch: u64,
     /// The schema's version.
     pub schema_version: u64,

@@ -74,8 +74,8 @@ pub(crate) async fn load_counting(
             Frame::End => {}
         }
     }
-    // Insert this row last, or SQLite's triggers would overwrite it and a recovered database would
-    // differ from its original.
+    // Insert the `context_generation` row last. Otherwise SQLite's triggers would overwrite it, and
+    // a recovered database would differ from its original.
     if let Some((table, row)) = generation {
         target.insert(&mut bulk, table, &[row]).await?;
     }
@@ -88,8 +88,8 @@ pub(crate) async fn load_counting(
         .map_err(|error| ImageError::Io(std::io::Error::other(error)))
 }
 
-/// Whether a row of `meta` is `context_generation`, the token that triggers replace whenever a
-/// cached setting changes.
+/// Whether a row of `meta` is `context_generation`, a token that database triggers replace whenever
+/// a cached setting changes.
 fn is_generation(row: &[Cell]) -> bool {
     matches!(row.first(), Some(Cell::Text(name)) if name == "context_generation")
 }

@@ -33,7 +33,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 pub(super) enum ImageSpeed {
     /// At full speed, because commits are waiting for the image.
     Full,
-    /// Half of the time, leaving the other half of the drives' time to requests.
+    /// Only half of the time, so that the drives have the other half for requests.
     Half,
 }
 

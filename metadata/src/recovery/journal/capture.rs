@@ -4,8 +4,8 @@
 //!
 //! An SQLite rollback does not undo the captured changes, so the writer discards them itself
 //! whenever it rolls back to a savepoint. The partial changes of a failed statement are discarded
-//! that way too, because its command is always rolled back. Commands are shared with PostgreSQL,
-//! where a failed statement aborts the transaction, so none continues after one.
+//! that way too, because its command is always rolled back. No command continues after a failed
+//! statement, because the same commands run on PostgreSQL, where a failure aborts the transaction.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

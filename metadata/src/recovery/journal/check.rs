@@ -18,7 +18,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// The result of checking the journal's files on a drive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JournalCheck {
-    /// Whether the drive has an intact image of the metadata.
+    /// Whether the drive has an intact image (a complete copy) of the metadata.
     pub has_image: bool,
     /// The name of each damaged file, with a description of the damage.
     pub damaged: Vec<String>,

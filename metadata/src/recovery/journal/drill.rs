@@ -1,8 +1,8 @@
 //! Gives a [drill](crate::recovery::drill) access to SQLite and to its journal. A *drill* replays
 //! the journal on the drives and compares the result with the live database.
 //!
-//! The journal is an *image* (a complete copy) followed by one record per commit group. A group is
-//! identified by its random *mark*.
+//! The journal is an *image* (a complete copy) followed by one record per commit group (the
+//! commands that SQLite commits together). Each group is identified by a random id, its *mark*.
 
 use std::fmt::Display;
 use std::io;
@@ -139,7 +139,8 @@ impl Source for SqliteSource {
 }
 
 impl Replay {
-    /// Prepares a replay up to `end`, from an image that was taken no later than `start_group`.
+    /// Prepares a replay up to `end`, from an image that was taken no later than the group
+    /// `start_group`.
     fn open(
         file_stores: &[Arc<dyn FileStore>],
         start_group: u64,

@@ -14,9 +14,9 @@ use super::base::disk_io;
 use super::names::Name;
 use super::notice::{Notice, write_notice};
 
-/// Ends the journal on `file_stores`, if there ever was one, because the metadata is elsewhere from
-/// `epoch` on. Returns one error message for each drive that could not be notified. The caller must
-/// retry those drives.
+/// Ends the journal on `file_stores`, if there ever was one. `epoch` is the first epoch in which
+/// the metadata is in the other database. Returns one error message for each drive that could not
+/// be notified. The caller must retry those drives.
 #[boxed]
 pub async fn end(
     file_stores: Vec<Arc<dyn FileStore>>,

@@ -26,7 +26,7 @@ struct RunningCheck {
     _until_dropped: CheckGuard,
 }
 
-/// The delay of the first check after startup, which already keeps the drives busy.
+/// The delay of the first check, because startup already keeps the drives busy.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(3);
 
 impl HolderChecks {

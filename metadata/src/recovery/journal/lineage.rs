@@ -2,10 +2,11 @@
 //! continues the other's history.
 //!
 //! SQLite commits commands in *groups*. Each group has a number, a random id (its *mark*) and one
-//! journal record. Each record also names the mark before it, so the records form a history. The
-//! database also counts how often a server has started on it, and the journal records that count
-//! (see `terms`). A database with a lower count than the journal's is an old copy. The *epoch*
-//! rises each time the metadata is restored or moved to another database.
+//! journal record. Each record also has the mark of the previous group, so the records form a
+//! history. The database also counts how often a server has started on it, and the journal records
+//! that count (see `terms`). A database with a lower count than the journal's is an old copy. The
+//! *epoch* rises each time the metadata is restored or moved to another database. A `Survey` is the
+//! summary of the journal files on all available drives.
 
 use std::collections::{HashMap, HashSet};
 
@@ -31,8 +32,9 @@ impl Survey {
     /// Compares the journal with a database at position `database_position` that was started
     /// `starts` times (0 if starts were not counted).
     ///
-    /// Records of earlier groups do not contradict the database, whatever their term. They come
-    /// from drives that were offline.
+    /// Records of earlier groups do not contradict the database, even if they were written in a
+    /// later term (a period with one set of journal drives). They come from drives that were
+    /// offline.
     pub(super) fn lineage(&self, database_position: &Position, starts: u64) -> Lineage {
         let descendants = self.descendants_of(database_position.mark);
         let ends = self.ends().into_iter().filter(|(_, end)| {

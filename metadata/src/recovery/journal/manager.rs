@@ -5,14 +5,14 @@
 //! A *group* is the commands that SQLite commits together, and an *image* is a complete copy of the
 //! database. The *holders* are the drives that store the journal.
 //!
-//! A drive *counts* as a holder once it has an image and every record after it. Until its image is
+//! A drive becomes a holder once it has an image and every record after it. Until its image is
 //! complete, it is *joining*. Each change of the holders starts a new *term*. The term is announced
 //! by a *notice* file on every drive that accepts writes. No group is committed in a term until
 //! enough drives have its notice.
 //!
 //! Within a term, every group is on all holders, and a failing holder ends the term. A recovery
-//! therefore learns from any one holder what was acknowledged, and from the notices on the other
-//! drives whether that was the last term.
+//! therefore learns from any one holder which groups were acknowledged. It learns from the notices
+//! on the other drives whether that holder's term was the last.
 //!
 //! All of this runs in the writer's task, between groups. Only images are written in a separate
 //! task.
@@ -49,7 +49,8 @@ use crate::recovery::image::Schema;
 
 /// The backoff for a failed drive. Each retry of a hung drive delays all writes by a full timeout.
 const FAILED_DRIVE_BACKOFF: Backoff = Backoff::from_millis(60_000, 3_600_000);
-/// The shorter pause before retrying a failed drive without which no group can be committed.
+/// The pause before retrying a failed drive if no group can be committed without that drive. It is
+/// shorter than the backoff.
 const NEEDED_DRIVE_PAUSE: Duration = Duration::from_secs(3);
 /// How long a group waits for new holders to join. This is shorter than its callers' timeout.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -141,13 +142,14 @@ impl JournalManager {
             .cloned()
     }
 
-    /// Whether a group may be committed.
+    /// Checks that a group may be committed, and returns the reason if not.
     pub(crate) fn check_ready(&self) -> Result<(), String> {
         if let Some(postponed) = &self.postponed {
             return Err(postponed.reason.clone());
         }
         self.check_quorum(&self.notified_drives).map_err(|reason| {
-            // The error of an offline drive is reported in that drive's own state.
+            // If all writable drives have the notice, only offline drives are missing. Their errors
+            // are reported in their own state, so don't repeat the last one here.
             match self.writable().is_subset(&self.notified_drives) {
                 true => reason,
                 false => reason + &self.failure_suffix(),
@@ -232,8 +234,9 @@ impl JournalManager {
         // Drives that are already joining have the record.
         let mut changed = self.finish_image(JOIN_TIMEOUT).await;
         while self.image_task.is_none() && self.holders().len() < self.holders_needed() {
-            // Label the image with the record's term, not with the current one. The image lacks the
-            // record, and with a higher term a recovery would take it for the newer state.
+            // Label the image with the record's term, not with the current term. The image lacks
+            // the record. If the image had a higher term, a recovery would treat it as newer than
+            // the record.
             if !self.join(ImageSpeed::Full, record.term).await {
                 break;
             }
@@ -383,8 +386,9 @@ impl JournalManager {
         }
     }
 
-    /// Replaces damaged files. Their drive stops being a holder if enough intact holders remain.
-    /// Otherwise all holders get a new image. Returns whether a new term is needed.
+    /// Replaces damaged journal files. A drive with such files stops being a holder if enough
+    /// intact holders remain. Otherwise all holders get a new image. Returns whether a new term is
+    /// needed.
     async fn repair(&mut self) -> bool {
         let (holders, damaged) = (self.holders(), self.shared_state.lock().damaged.clone());
         let (on_holders, on_others): (Vec<_>, Vec<_>) =
@@ -465,8 +469,9 @@ impl JournalManager {
             let needs_notice = !self.notified_drives.contains(&drive)
                 && !self.failed.is_blocked(drive, now)
                 && file_store.is_writable();
-            // A drive's files from earlier terms are needed until enough other drives have newer
-            // ones.
+            // A drive that is not a holder may have images and segments from earlier terms. Remove
+            // them only once the journal has all its holders, because until then a recovery may
+            // need them.
             let stale = has_all_holders && !self.segments.contains_key(&drive);
             let (file_store, notice) = (Arc::clone(file_store), notice.clone());
             let delivery = async move {

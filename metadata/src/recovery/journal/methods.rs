@@ -59,7 +59,7 @@ impl Metadata {
     /// continues to grow in the background. Does nothing if there is no journal.
     #[boxed]
     pub async fn resize_journal(&self, size: JournalSize, limit: Duration) {
-        // The status says why a journal is stopped.
+        // Ignore the error. If the journal is stopped, its status reports the reason.
         let _stopped = self
             .change_journal(JournalChange::Resize(size), limit)
             .await;
@@ -81,7 +81,7 @@ impl Metadata {
         }
     }
 
-    /// Whether the change was complete within `limit`.
+    /// Applies `change`, and returns whether it was complete within `limit`.
     async fn change_journal(&self, change: JournalChange, limit: Duration) -> Result<bool, String> {
         let Engine::Sqlite(engine) = &self.inner.engine else {
             return Ok(true);

@@ -11,9 +11,9 @@ use super::Position;
 pub(super) enum Name {
     /// The notice that lists the holders of this term.
     Notice { epoch: u64, term: u64 },
-    /// An image as of a group.
+    /// An image: a complete copy of the database as of the commit with the number `group`.
     Base { epoch: u64, term: u64, group: u64 },
-    /// The records that follow a group.
+    /// A segment: the journal records that follow the commit with the number `group`.
     Segment { epoch: u64, term: u64, group: u64 },
 }
 

@@ -32,13 +32,13 @@ pub(super) struct Notice {
     pub(super) needed: usize,
     /// All drives of the cluster.
     pub(super) drives: Vec<DriveId>,
-    /// The drives that have every group of this term.
+    /// The drives that have every commit of this term.
     pub(super) holders: Vec<DriveId>,
 }
 
 impl Notice {
     /// Returns the notice that ends the journal. From `epoch` on, the metadata is in a database
-    /// that does not use it.
+    /// that does not use this journal.
     pub(super) const fn of_end(cluster: ClusterId, epoch: u64, drives: Vec<DriveId>) -> Self {
         Self {
             cluster,
@@ -51,7 +51,7 @@ impl Notice {
         }
     }
 
-    /// Returns whether this notice ends the journal. Every other notice needs at least one drive.
+    /// Returns whether this notice ends the journal. In every other notice, `needed` is at least 1.
     pub(super) const fn is_end(&self) -> bool {
         self.needed == 0 && self.holders.is_empty()
     }
@@ -155,7 +155,7 @@ pub(super) fn write_notice(
         let mut file = file_store.create()?;
         file.append(notice.encode().as_bytes())?;
         match file.publish(&notice_name.to_string()) {
-            // Another task has posted it since the listing.
+            // Another task has written the notice since the listing.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             result => result?,
         }

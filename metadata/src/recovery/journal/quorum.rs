@@ -35,14 +35,15 @@ use crate::sql::Tx;
 /// The journal's size as required by the policies, the stored data and the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JournalSize {
-    /// The store's default erasure layout. No other layout affects the quorum. Sizing it for a
-    /// stronger layout would also stop the writes of objects that need fewer drives.
+    /// The store's default erasure layout. No other layout affects the quorum. A quorum sized for a
+    /// stronger layout would stop all writes when it is not met, even writes of objects that need
+    /// fewer drives.
     pub layout: Layout,
-    /// The largest number of lost drives that any layout survives. The journal is kept on one drive
-    /// more.
+    /// The largest number of lost drives that any layout survives. The journal is kept on `may_lose
+    /// + 1` drives.
     pub may_lose: usize,
-    /// Drives that are being emptied. One that goes offline leaves the quorum, and does not return
-    /// to it.
+    /// Drives that are being emptied. If such a drive goes offline, it leaves the quorum
+    /// permanently.
     pub draining: BTreeSet<DriveId>,
     /// Drives that were removed, and may still be open.
     pub removed: BTreeSet<DriveId>,
@@ -120,8 +121,8 @@ impl Quorum {
     /// Checks whether the `notified` drives may commit. With `needs_majority`, half of the members
     /// are not enough.
     ///
-    /// A `lost` member can't commit elsewhere, so it does not count. A notified drive that is not a
-    /// member yet takes its place.
+    /// A `lost` member can't commit elsewhere, so it is not counted. A notified drive that is not a
+    /// member yet may replace a lost member in the count.
     pub(super) fn check(
         &self,
         notified: &BTreeSet<DriveId>,

@@ -94,7 +94,8 @@ impl RecordHeader {
 }
 
 impl Record {
-    /// The bytes that are appended to segment `segment` at `offset`, padded to a page.
+    /// Encodes the record for the journal file with the id `segment`, at `offset`, padded to a
+    /// page.
     pub(super) fn encode(&self, segment: &Uuid, offset: u64) -> Vec<u8> {
         let len = u32::try_from(self.changes.len()).expect("its maker bounds it");
         let total_len = HEAD_LEN + self.changes.len() + SUM_LEN;
@@ -159,11 +160,11 @@ impl Record {
     }
 }
 
-/// Kinds of changes.
+/// The `kind` byte of an insert.
 pub(super) const INSERT: u8 = 1;
-/// See [`INSERT`].
+/// The `kind` byte of an update.
 pub(super) const UPDATE: u8 = 2;
-/// See [`INSERT`].
+/// The `kind` byte of a delete.
 pub(super) const DELETE: u8 = 3;
 
 #[cfg(test)]

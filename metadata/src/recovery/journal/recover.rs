@@ -4,7 +4,7 @@
 //! - If there is a journal but no database, the database is rebuilt from the drives.
 //! - If the journal is one group ahead of the database, that group is replayed. This is the state
 //!   after a crash between writing the record and its COMMIT.
-//! - If the database is damaged, further behind (an old copy, or its log is lost) or has a
+//! - If the database is damaged, further behind (an old copy, or its WAL file is lost) or has a
 //!   different history, the operator decides (`--restore-from-drives`).
 //!
 //! Recovery never creates an empty database in place of a lost one, and never mistakes an older
@@ -598,8 +598,8 @@ pub(crate) fn put_in_place(new_database: &Path, database: &Path) -> io::Result<O
     Ok(aside)
 }
 
-/// Durably renames the database at `database`, and returns the new name if it existed. The log is
-/// renamed first, because SQLite would apply a leftover log to the next database at that path.
+/// Durably renames the database at `database`, and returns the new name if it existed. The WAL file
+/// is renamed first, because SQLite would apply a leftover WAL to the next database at that path.
 ///
 /// # Errors
 /// The error from the file system.

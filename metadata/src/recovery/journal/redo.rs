@@ -1,5 +1,6 @@
 //! Replays one journal record on an SQLite database. The record holds the row changes of one commit
-//! group, and the database must be exactly at the end of the previous group.
+//! group (the commands that SQLite commits together). The database must be exactly at the end of
+//! the previous group.
 //!
 //! Each change must apply cleanly: an insert must find no existing row, and an update or delete
 //! must find one. A record that does not apply belongs to a different history, and is refused.

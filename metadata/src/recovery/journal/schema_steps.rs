@@ -1,7 +1,8 @@
 //! Tests of backups and journals that are older than the schema. Later migrations must also apply
 //! to their rows.
 //!
-//! The test build of this library has one more migration than a release.
+//! The test build of this library has more migrations than a release. They add the column
+//! `settings.stepped` and the table `added`.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -134,7 +135,7 @@ async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
     done.map(|done| done.name).unwrap()
 }
 
-/// Runs `sql` as a group, and journals it as a newly started server would.
+/// Runs `sql` as one commit, and writes its journal record as a newly started server would.
 async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
     let mut connection = connect(database).await;
     let writer = Embedded::new(embedded::open(database, "").unwrap(), RunOn::Caller);
@@ -184,7 +185,7 @@ async fn settings(database: &Path) -> Vec<Setting> {
     found.unwrap()
 }
 
-/// A database of the schema's first version with a setting.
+/// Creates a database with the schema's first version and one setting.
 async fn old_database(database: &Path) {
     let mut connection = connect(database).await;
     schema::migrate_sqlite_to(&mut connection, 1).await.unwrap();

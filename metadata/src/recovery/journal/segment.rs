@@ -1,5 +1,5 @@
-//! The format of a segment: a journal file on a drive, to which one writer appends records for as
-//! long as it lives.
+//! The format of a segment: a journal file on a drive. Only the writer that created a segment
+//! appends records to it.
 //!
 //! ```text
 //!  0  8  HFJOURNL                     48 16  id of the segment, random
@@ -28,8 +28,8 @@ const VERSION: u16 = 1;
 const FIXED_LEN: usize = 84;
 /// A schema is a few thousand bytes.
 const MAX_SCHEMA_BYTES: usize = 1 << 20;
-/// Maximum size of a record that is read. The limits on requests bound the size of a group's
-/// changes.
+/// Maximum size of a record that is read. A real record is smaller, because the limits on requests
+/// bound the changes of one commit.
 const MAX_RECORD_BYTES: u64 = 1 << 30;
 
 /// The fields of a segment's header.

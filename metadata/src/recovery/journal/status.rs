@@ -15,8 +15,8 @@ use super::Position;
 pub enum JournalState {
     /// The journal is on as many drives as it should be.
     Whole,
-    /// The journal is on fewer drives, or is damaged on one of them. Losing drives and the database
-    /// may lose acknowledged writes.
+    /// The journal is on fewer drives, or is damaged on one of them. If the database and further
+    /// drives are lost now, acknowledged writes may be lost too.
     Degraded,
     /// The journal is on too few drives, so nothing is committed.
     Stopped,
@@ -46,7 +46,7 @@ pub struct JournalStatus {
     pub indispensable: Vec<DriveId>,
     /// The current term, which increases with every change of holders.
     pub term: u64,
-    /// The position of the last journaled group.
+    /// The position of the last journaled commit.
     pub position: Position,
     /// Bytes of records since the last image.
     pub record_bytes: u64,

@@ -1,11 +1,11 @@
-//! Combines the journal files of all available drives. It finds the newest history on them, and
-//! determines whether a missing drive could have a newer one.
+//! A `Survey` combines the journal files of all available drives. It finds the newest history on
+//! them, and determines whether a missing drive could have a newer one.
 //!
 //! Three kinds of file are read:
 //!
-//! - An *image* (a *base*) is a complete copy of the database.
-//! - A *segment* has one record per commit group. A record carries its group's random id, the
-//!   *mark*, and that of the group before.
+//! - An *image* (`Base` in the code) is a complete copy of the database.
+//! - A *segment* has one record per commit group (the commands that SQLite commits together). A
+//!   record carries its group's random id, the *mark*, and the mark of the previous group.
 //! - A *notice* lists the drives that hold the journal (the *holders*) during one *term*. Terms
 //!   rise with each change of holders, and *epochs* with each restore.
 
@@ -430,15 +430,16 @@ impl Survey {
             .copied()
             .collect();
         // The operator may have declared the present drives lost and continued on the others. That
-        // is possible if the present drives are not a majority, or are no more than the store can
-        // lose.
+        // is possible if the present drives are not a majority, or if their number is at most
+        // `may_lose`.
         let present = newest.drives.len() - missing.len();
         if !missing.is_empty() && present <= missing.len().max(newest.may_lose) {
             return Err(Uncertainty::Missing(missing));
         }
         let end = self.end();
-        // A group that is only on drives that were still joining was never acknowledged. A drive
-        // that has everything before that group is therefore complete.
+        // A last group that is only on drives that were still becoming holders was never
+        // acknowledged. So a drive also counts as complete if it has everything before the last
+        // group.
         let has_chain_to = |drive: &DriveId| {
             end.is_some_and(|end| {
                 let mut marks = iter::once(end.mark).chain(self.before(end.mark));
@@ -513,8 +514,7 @@ fn missing_or(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
     }
 }
 
-/// Returns the position that is really the newest, although its term is older than that of
-/// `newest`.
+/// Returns a position that is newer than `newest` although it has a lower term, if there is one.
 ///
 /// A term normally begins where the previous term ended, or one group earlier if that group was
 /// refused. Old releases could break this rule, because they did not count server starts (see

@@ -1,8 +1,8 @@
 //! Ensures that the journal's term is higher after each server start than all earlier terms, even
 //! those recorded only on drives that are offline at that time.
 //!
-//! A *term* numbers a period in which one set of drives holds the journal. A recovery takes the
-//! records with the highest term for the newest. A *start* is one startup of the server on this
+//! A *term* numbers a period in which one set of drives holds the journal. A recovery treats the
+//! records with the highest term as the newest. A *start* is one startup of the server on this
 //! database.
 //!
 //! A starting server can't simply add one to the highest term on the drives that are online. An

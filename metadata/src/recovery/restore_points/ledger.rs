@@ -36,11 +36,11 @@ pub(crate) struct Ledger {
     pub(super) last_break: Option<Break>,
     /// Each region whose drives can't recover a kept point, with that point's name.
     pub(crate) incomplete: BTreeSet<(String, String)>,
-    /// Whether the database waits for `reconcile --confirm`.
+    /// Whether deletions are stopped until the operator runs `reconcile --confirm`.
     #[serde(skip)]
     pub(super) is_pending: bool,
-    /// The time against which points expire. It stands still after the clock has jumped, for as
-    /// long as the clock is not trusted.
+    /// The time against which points expire. After the clock has jumped forward, this time stands
+    /// still until the new clock is trusted.
     #[serde(skip)]
     pub(super) now_ms: u64,
     /// How far the real clock is ahead of `now_ms`. New expiry times include it, because after
@@ -164,7 +164,8 @@ impl Ledger {
         is_new
     }
 
-    /// Returns the current time, raised if necessary so that it identifies no existing point.
+    /// Returns the time that identifies a new break: the current time in seconds, raised if
+    /// necessary above that of every existing point.
     pub(super) fn next_break_seconds(&self) -> u64 {
         let taken = self.points.iter().map(|it| it.break_seconds + 1);
         taken.fold((self.now_ms + self.lead_ms) / 1000, u64::max)
@@ -227,9 +228,10 @@ impl Ledger {
             .collect()
     }
 
-    /// Whether writes must be refused, because the database was rolled back far and the operator
-    /// has not chosen between it and the lost state. Writes resume if the last break was a
-    /// `restore` or `take-over`, because running that command is also a choice.
+    /// Whether writes must be refused, because the database was rolled back by more than
+    /// `MAX_LAG_MS` and the operator has not chosen between it and the lost state. Writes resume if
+    /// the last break was a `restore` or `take-over`, because running that command is also a
+    /// choice.
     pub(super) fn holds_writes(&self) -> bool {
         let awaits_choice = self.last_break.as_ref().is_some_and(|it| it.is_rollback);
         awaits_choice
@@ -270,7 +272,8 @@ impl Ledger {
 impl Break {
     /// Whether this break is a restore to the state of the earlier `point`.
     const fn restores(&self, point: &RestorePoint) -> bool {
-        // See `RestorePoint::end`.
+        // If the point's break ended an epoch, the point's state may extend past `taken_ms`, up to
+        // the break. See `RestorePoint::end`.
         let is_before_break =
             point.cause.ends_epoch() && self.state_ms / 1000 < point.break_seconds;
         !self.is_rollback

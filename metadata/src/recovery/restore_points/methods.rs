@@ -18,8 +18,9 @@ use crate::recovery::restore_points::{Hold, RestorePoint, Truncation};
 use crate::recovery::row_journal::Survey;
 
 impl Metadata {
-    /// Returns the hold on S3 requests as of the last leader change or the last
-    /// [`Self::mark_records`], which each process calls every second.
+    /// Returns why S3 requests are refused, if they are. The value is cached. It is refreshed at
+    /// each change of PostgreSQL's leader and by [`Self::mark_records`], which each process calls
+    /// every second.
     #[must_use]
     pub fn hold(&self) -> Option<Hold> {
         match self.found_promoted() {
@@ -48,7 +49,8 @@ impl Metadata {
     }
 
     /// Refuses to give up `resource`, such as a drive or a master key, while a point is kept. The
-    /// database can't tell whether the objects that it has lost need it.
+    /// database has no record of the objects that it has lost, so it can't tell whether they need
+    /// the resource.
     ///
     /// # Errors
     /// `Conflict` while a point is kept.
@@ -72,8 +74,9 @@ impl Metadata {
         let stored = run_query!(self.reader, rows::read())?;
         let (evidence, mut updated) = (stored.evidence(survey), stored.clone());
         updated.update(&evidence);
-        // While any point is kept, write even if nothing has changed. That recreates the row of
-        // `backups` that protects the points' data, which an older release lets an operator remove.
+        // While any point is kept, write even if nothing has changed. The write recreates the
+        // placeholder row in `backups` that protects the points' data. An operator can remove that
+        // row with an older release.
         if updated == stored && stored.kept().is_empty() {
             return Ok(stored.points);
         }

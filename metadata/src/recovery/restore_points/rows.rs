@@ -91,9 +91,10 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
         .map(drop)
 }
 
-/// Records how far the database's state reaches, just before it begins a new epoch (a number that
-/// rises with each restore or rollback). [`crate::Metadata::update_restore_points`] later compares
-/// this record with the journal, and creates a point if the journal has a newer state.
+/// Records the time of the database's state and its last journal segments, just before the database
+/// begins a new epoch (a number that rises with each restore or rollback).
+/// [`crate::Metadata::update_restore_points`] later compares this record with the journal, and
+/// creates a point if the journal has a newer state.
 ///
 /// Does nothing if `new.epoch` and `new.claim` are outdated, because another process has already
 /// recorded a later step of the change of epoch. Only for PostgreSQL.
@@ -172,11 +173,12 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: DriveEvidence) -> Result<V
 }
 
 /// Records that the operator continues with the database as it is, so that deletion can resume.
-/// `discarded_names` are the points whose loss the operator explicitly accepts. Returns the points that were
-/// open, or `None` if the database was not waiting for a confirmation.
+/// `discarded_names` are the points whose loss the operator explicitly accepts. Returns the points
+/// that were open, or `None` if the database was not waiting for a confirmation.
 ///
 /// # Errors
-/// `Conflict` if `discarded_names` has an unknown point, or lacks an open one whose loss may be large.
+/// `Conflict` if `discarded_names` has an unknown point, or lacks an open one whose loss may be
+/// large.
 #[command]
 pub async fn confirm_discarding(
     tx: &mut Tx<'_>,

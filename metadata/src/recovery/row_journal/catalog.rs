@@ -59,9 +59,10 @@ impl Catalog {
         Ok(used.collect())
     }
 
-    /// Returns the next rows of a walk (the incremental copy of all tables), with their table
-    /// names. One statement covers all tables, because most are nearly empty and the leader may be
-    /// far away. PostgreSQL runs subqueries with a LIMIT in order, never in parallel.
+    /// Returns the next rows of the journal's incremental copy of all tables, with their table
+    /// names. One statement covers all tables, because most are nearly empty and a round trip to
+    /// PostgreSQL's leader may be slow. The rows arrive in table order, because PostgreSQL runs
+    /// subqueries with a LIMIT one after the other, never in parallel.
     pub(super) async fn page(
         &self,
         connection: &mut PgConnection,

@@ -25,8 +25,8 @@ const REFERENCES: [(&str, &[&str], &str); 8] = [
     (SETTINGS, &["bucket_id"], BUCKETS),
 ];
 
-/// Returns `new` with the rows of `old` that it has lost. Also returns whether a revocation may
-/// have changed those rows before the loss.
+/// Returns a copy of `new`, with the rows of `old` that `new` has lost added back. Also returns
+/// whether a revocation may have changed those rows before the loss.
 pub(super) fn with_lost_rows(new: &AccessState, old: &AccessState) -> (AccessState, bool) {
     // Each change of IAM through Holdfast replaces this token. If both states have the same token,
     // nothing was revoked, so every missing IAM row was lost.

@@ -5,8 +5,9 @@
 //! and bucket rows:
 //!
 //! - `old` is the backup.
-//! - `new` is the newest state that could be read.
-//! - `grants` is `new` plus the rows that `new` has lost by accident (see `losses`).
+//! - `new` is a newer state. Its Denies and disabled keys are carried over.
+//! - `grants` limits what stays allowed. It is normally the same as `new`. If `new` was rolled
+//!   back, a permission that it lacks may only be lost, so the caller passes `old` as `grants`.
 //! - `restored` begins as a copy of `old`, and is the result.
 
 use std::collections::BTreeSet;
@@ -141,8 +142,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Removes the memberships, attachments and inline policies that were removed since, or whose
-    /// entity was.
+    /// Removes the group memberships, policy attachments and inline policies that were removed
+    /// since the backup, or whose user, group, role or policy was removed.
     fn relations(&mut self) {
         let old = self.old;
         for table in [MEMBERS, ATTACHMENTS, INLINE, DOCUMENTS] {
@@ -247,8 +248,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Gives each provider its later settings, with only the audiences and group policies that both
-    /// states have.
+    /// Gives each OIDC provider its later settings, with only the audiences and group policies that
+    /// both states have.
     fn providers(&mut self) {
         for (id, mut row) in self.restored.rows(ENTITIES).clone() {
             if row.text("kind") != "oidc-provider" {
@@ -298,9 +299,9 @@ impl Merge<'_> {
     }
 
     /// Gives each user, group and role an inline policy with the statements that it would otherwise
-    /// lose. In the newer state, it got them from policies or groups that the restored state lacks.
-    /// They are its Denies, and the permissions that it has in both states. Groups come first,
-    /// because their members inherit from them.
+    /// lose. In the newer state, the entity got these statements from policies or groups that the
+    /// restored state lacks. The inline policy has the entity's Denies, and the permissions that it
+    /// has in both states. Groups come first, because their members inherit from them.
     fn add_kept_policies(&mut self) {
         for kind in ["group", "user", "role"] {
             for (id, entity) in self.old.rows(ENTITIES) {
@@ -376,9 +377,9 @@ impl Merge<'_> {
                 self.set(id, setting, value);
                 self.report_change(&name, change);
             }
-            // Keep two kinds of later settings. A `FORMER_AUTHOR` setting stops a rule whose author
-            // was deleted from sending objects that the author was denied. `AUDIT_LOG_SETTING`
-            // protects a bucket that holds the audit log.
+            // Keep two kinds of later settings. A `FORMER_AUTHOR` setting applies to a rule whose
+            // author was deleted. It stops that rule from sending objects to which the author had
+            // no access. `AUDIT_LOG_SETTING` protects a bucket that holds the audit log.
             for (setting, value) in settings(self.new, id).0 {
                 if setting.starts_with(FORMER_AUTHOR) || setting == AUDIT_LOG_SETTING {
                     self.set(id, &setting, Some(value));
@@ -387,8 +388,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Revokes the grants to the names of users and roles that stay deleted or renamed. This
-    /// includes buckets that the restore brings back.
+    /// Removes from bucket policies the grants to the former names of users and roles that stay
+    /// deleted or renamed. This includes the policies of buckets that the restore brings back.
     fn former_names(&mut self) {
         for (id, entity) in self.old.rows(ENTITIES) {
             let (kind, name) = (entity.text("kind"), entity.text("folded_name"));
@@ -425,8 +426,8 @@ impl Merge<'_> {
     }
 }
 
-/// Returns a bucket's `later` default encryption if it is stronger or uses another KMS key. Keys
-/// are not stored in the metadata, so a restore loses none.
+/// Returns a bucket's `later` default encryption if it is stronger or uses another KMS key. KMS
+/// keys are not stored in the metadata, so the later key is still available after a restore.
 fn later_encryption(old: &Row, later: &Row) -> Option<String> {
     let (old, mut later) = (old.json("encryption"), later.json("encryption"));
     let encrypts = |it: &Value| it["by_default"] == true || it["kms"].is_object();
@@ -438,8 +439,8 @@ fn later_encryption(old: &Row, later: &Row) -> Option<String> {
     is_kept.then(|| later.to_string())
 }
 
-/// Returns the bucket settings other than the policy that were restricted since, each with its new
-/// value and a description.
+/// Returns the bucket settings, other than the policy, that were restricted since the backup. Each
+/// entry has the setting's name, its new value and a description.
 fn bucket_changes(
     old: &Settings,
     later: &Settings,

@@ -3,8 +3,9 @@
 //! would lose their encryption.
 //!
 //! A store can have more objects than fit in memory. The newer versions are therefore written to a
-//! temporary SQLite database, and the backup is compared with it row by row. The resulting changes
-//! are kept there until the restore applies them.
+//! temporary SQLite database (the *spool*), and the backup is compared with it row by row. The
+//! resulting changes are kept there until the restore applies them. The spool's column `protection`
+//! holds a version's ACL and tags as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +67,7 @@ impl Changes {
     }
 }
 
-/// One line of the report: a bucket's id, and the attribute of its objects (`ACLs` or `tags`).
+/// Identifies one line of the report: a bucket's id, and the kind of attribute (`ACLs` or `tags`).
 type ReportKey = (i64, &'static str);
 
 pub(super) const ACLS: &str = "ACLs";
@@ -80,8 +81,8 @@ pub(super) struct ObjectComparison {
     pub(super) changes: Option<Changes>,
     /// Number of changed versions.
     narrowed: BTreeMap<ReportKey, u64>,
-    /// Buckets with a version that may grant access, and that is deleted, overwritten or hidden in
-    /// the newer state.
+    /// Buckets whose access can't be verified. Each has a version that may grant access, and that
+    /// is deleted, overwritten or hidden in the newer state.
     pub(super) unknown: BTreeSet<ReportKey>,
     /// For each bucket, the first keys of the objects that lose their encryption, and the number of
     /// further objects.
@@ -120,8 +121,8 @@ impl ObjectComparison {
     }
 }
 
-/// Compares the versions of the two states. The backup's versions are read only if one has a shared
-/// ACL, a policy tests object tags, or a later object is encrypted.
+/// Compares the versions of the two states. The backup's versions are read only if an ACL in the
+/// backup grants access to others, a policy tests object tags, or a later object is encrypted.
 pub(super) async fn compare(
     (backup, old): (&Source, &AccessState),
     (newer, new): (&Source, &AccessState),
@@ -258,9 +259,10 @@ impl VersionScan {
         Ok(())
     }
 
-    /// Returns the later ACLs and tags that restrict a version: its own, and those of its key's
-    /// newest object if the version is current or was removed since. Also returns whether it was
-    /// removed, in which case its own last ACL and tags are unknown.
+    /// Returns the later ACLs and tags that restrict a version. These are the version's own, and
+    /// also those of its key's newest object if the version is current or was removed since. Also
+    /// returns whether the version was removed, in which case its own last ACL and tags are
+    /// unknown.
     fn later(&self, version: &Row) -> rusqlite::Result<(Vec<String>, bool)> {
         let sql = "SELECT protection FROM later WHERE uid = ?";
         let mut statement = self.spool.prepare_cached(sql)?;

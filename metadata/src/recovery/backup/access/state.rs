@@ -59,7 +59,8 @@ pub(super) struct AccessState {
     pub(super) policies: HashMap<String, Cell>,
     /// The id in an image's header.
     pub(super) backup: Option<Uuid>,
-    /// The time of an image, or of the last state that a database has written to its journal.
+    /// When the image was taken. For a database, the time of the last state that it has written to
+    /// its journal.
     taken_ms: u64,
     /// Whether a table was emptied by `TRUNCATE`, and the entry for that is still in
     /// `journal_queue`, where no worker has seen it yet.
@@ -277,8 +278,9 @@ impl AccessState {
         )
     }
 
-    /// Returns a lower bound on the state's time. PostgreSQL has no commit groups, but records a
-    /// counter and a time for each drive every few seconds.
+    /// Returns a lower bound on the state's time. It also uses the table `drive_marks`, in which
+    /// PostgreSQL records a counter and a time for each drive every few seconds. PostgreSQL has no
+    /// commit groups by which states could be ordered.
     pub(super) fn reached_ms(&self) -> u64 {
         let marks = self.rows("drive_marks").values();
         let marks = marks.map(|it| it.number("issued_ms").cast_unsigned());

@@ -95,7 +95,8 @@ fn intersect(a: &Value, b: &Value) -> Option<Value> {
     for name in ["Action", "Resource", "Principal"] {
         let negated = format!("Not{name}");
         let is_all = |it: &Map<String, Value>| it.get(name).is_some_and(is_everything);
-        // A statement can't have both forms.
+        // A statement can't have both a field and its negated form, such as `Action` and
+        // `NotAction`.
         match (result.contains_key(&negated), other.contains_key(&negated)) {
             (true, false) if is_all(&other) => drop(other.remove(name)),
             (false, true) if is_all(&result) => drop(result.remove(name)),
@@ -151,8 +152,9 @@ fn common_items(a: &Value, b: &Value, is_part: impl Fn(&str, &str) -> bool) -> O
     (!result.is_empty()).then(|| sorted(result))
 }
 
-/// Whether the pattern `outer` includes `inner`. A `*` in `outer` matches any part of `inner`.
-/// Variables have unknown values, so they must be in a shared prefix.
+/// Whether the pattern `outer` matches everything that `inner` matches. A `*` in `outer` matches
+/// any part of `inner`. Policy variables (`${...}`) have unknown values, so a variable in `inner`
+/// is accepted only if `outer` is a plain prefix pattern or shares the prefix with the variable.
 fn is_within_pattern(inner: &str, outer: &str) -> bool {
     let mut parts = outer.split('*');
     let (rest, last) = (

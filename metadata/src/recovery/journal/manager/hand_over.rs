@@ -1,12 +1,12 @@
-//! Moves the journal off a holder that is being drained, or that is slow. A slow holder matters
-//! because every commit waits for all holders.
+//! A *hand-over* moves the journal off a holder that is being drained, or that is slow. A slow
+//! holder matters because every commit waits for all holders.
 //!
 //! The *holders* are the drives that store the journal. A *term* is a period with one set of
 //! holders, and a *notice* is the file that announces a term on each drive. A new holder first gets
 //! an *image*, a complete copy of the database.
 //!
-//! A new drive joins first, as it does after a failure. The old drive leaves in the term in which
-//! the new one begins to count, so the journal never has fewer holders than it should.
+//! A new drive joins first, as it does after a failure. The old drive leaves in the same term in
+//! which the new one becomes a holder, so the journal never has fewer holders than it should.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,8 +18,7 @@ use super::{FAILED_DRIVE_BACKOFF, ImageSpeed, JournalManager};
 /// Tracks which holders take much longer to append than the others.
 #[derive(Debug, Default)]
 pub(super) struct SlowHolders {
-    /// For drives whose last append was late: the delays of their consecutive late appends, added
-    /// up.
+    /// For each drive whose last append was late, the total delay of its consecutive late appends.
     delays: BTreeMap<DriveId, Duration>,
     /// The holder that the last hand-over is replacing.
     leaving: Option<DriveId>,
@@ -81,7 +80,8 @@ impl JournalManager {
             .await;
     }
 
-    /// A holder that is being drained, if a drive that stays can take its place.
+    /// Returns a holder that is being drained, if a drive that is not being drained can take its
+    /// place.
     fn draining_holder(&self) -> Option<DriveId> {
         let draining = &self.config.size.draining;
         let holder = self.segments.keys().find(|it| draining.contains(it))?;
@@ -102,8 +102,8 @@ impl JournalManager {
         self.shared_state.lock().leaving.take_if(is_done);
     }
 
-    /// Releases the old holder if there are enough without it. Returns whether a new term is
-    /// needed.
+    /// Releases the old holder if there are enough holders without it. Returns whether a new term
+    /// is needed.
     pub(super) fn finish_hand_over(&mut self) -> bool {
         let has_surplus = self.holders().len() > self.holders_wanted();
         let Some(slow) = self.slow.leaving.take().filter(|_| has_surplus) else {
@@ -125,7 +125,8 @@ impl JournalManager {
 /// exceeds that median by [`LATE_MIN`].
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(100);
-/// A hand-over costs an image of the database, so it waits until commits have lost this much time.
+/// The total delay at which a holder counts as slow. A hand-over must write a full image of the
+/// database, so it is not worth starting earlier.
 const SLOW_TOTAL_DELAY: Duration = Duration::from_secs(5);
 /// The most that one append adds to a drive's delay, so that one long pause does not make the drive
 /// slow.

@@ -185,7 +185,8 @@ impl JournalManager {
             self.segments
                 .retain(|_, open_segment| open_segment.has_image);
             // The next segments of the joining drives need different file names, and so a new term.
-            // The next maintenance begins one when it finds that no drive has the notice.
+            // The next maintenance begins a new term when it finds that no drive has been notified
+            // of the current one.
             self.notified_drives.clear();
         }
     }

@@ -58,7 +58,8 @@ impl JournalManager {
         writable.map(|file_store| file_store.drive()).collect()
     }
 
-    /// See [`crate::recovery::journal::JournalStatus::missing`].
+    /// Returns the members that lack the term's notice and were not declared lost. See
+    /// [`crate::recovery::journal::JournalStatus::missing`].
     pub(super) fn missing(&self) -> Vec<DriveId> {
         let unknown = self
             .file_stores
@@ -107,14 +108,16 @@ impl JournalManager {
         self.check_quorums(notified, &self.lost, false)
     }
 
-    /// Whether a process may begin its first term on the `writable` drives. Half of the members are
-    /// enough only if the operator has chosen that half, by declaring another member lost.
+    /// Checks whether a process may begin its first term on the `writable` drives. This needs a
+    /// majority of the members. Exactly half is enough only if the operator has chosen that half,
+    /// by declaring another member lost.
     pub(super) fn check_start_quorum(&self, writable: &BTreeSet<DriveId>) -> Result<(), String> {
         let has_declared_loss = self.lost.iter().any(|it| self.quorums.has(*it));
         self.check_quorums(writable, &self.lost, !has_declared_loss)
     }
 
-    /// See [`crate::recovery::journal::JournalStatus::indispensable`].
+    /// Returns the online members without which a restarted server could not accept writes. See
+    /// [`crate::recovery::journal::JournalStatus::indispensable`].
     pub(super) fn indispensable(&self) -> Vec<DriveId> {
         let online = &self.notified_drives & &self.writable();
         // This runs at each commit, so the common case is decided first.
@@ -161,8 +164,9 @@ impl JournalManager {
         has_surplus
     }
 
-    /// The next step towards the quorum that the store should have. The caller commits it, and then
-    /// calls [`JournalManager::adopt`].
+    /// Returns the next step towards the quorum that the store should have. The first step adds the
+    /// new quorum beside the old one, and the second removes the old one. The caller commits the
+    /// result, and then calls [`JournalManager::adopt`].
     pub(crate) fn next_quorums(&self) -> Option<Quorums> {
         self.check_ready().ok()?;
         let Quorums {
@@ -193,9 +197,9 @@ impl JournalManager {
         let online = &self.notified_drives & &self.writable();
         let mut members = self.registered();
         members.retain(|it| self.is_eligible(*it) && (online.contains(it) || remains_member(it)));
-        // An operator may unplug a drained drive before removing it. So it leaves the quorum as
-        // soon as it is no holder and a majority of the other members is online, which a restart
-        // needs.
+        // An operator may unplug a drained drive before removing it. So a draining drive leaves the
+        // quorum as soon as two conditions hold: it is no longer a holder, and a majority of the
+        // other members is online. A restart needs that majority.
         let mut remaining_members = members.clone();
         remaining_members
             .retain(|it| !self.config.size.draining.contains(it) || self.segments.contains_key(it));
@@ -211,7 +215,7 @@ impl JournalManager {
         })
     }
 
-    /// Uses quorums that the database has recorded.
+    /// Switches to `quorums`, which the database has committed.
     pub(crate) async fn adopt(&mut self, quorums: Quorums) {
         let is_new = quorums.current != self.quorums.current;
         self.lost.retain(|it| quorums.has(*it));

@@ -35,8 +35,8 @@ pub(super) struct PostponedStart {
     pub(super) is_outdated: bool,
     /// The drives that have the database's state.
     pub(super) holders: Vec<DriveId>,
-    /// The writable and the lost drives at the last attempt. Each attempt reads the whole journal,
-    /// so the next one waits until these sets change.
+    /// The sets of writable drives and of lost drives at the last attempt. Each attempt reads the
+    /// whole journal, so the next attempt waits until these sets change.
     last_attempt_drives: [BTreeSet<DriveId>; 2],
     /// The time of the next attempt, if the last one failed for a cause that may clear without a
     /// change of drives.
@@ -236,9 +236,9 @@ impl JournalManager {
         let recorded = Quorums::read(connection, epoch).await?;
         let mut inherited = self.config.size.inherited(self.members(survey), notice);
         if notice.is_none() && starts > 0 {
-            // A server has run on this database before, but no available drive has a notice. Its
-            // notice may be on any one of the missing drives, and list only that drive. So require
-            // all drives.
+            // A server has run on this database before, but no available drive has a notice. The
+            // last notice may be on any one of the missing drives, and may list only that drive. So
+            // require all drives.
             inherited.notices = inherited.drives.len();
         }
         self.quorums = recorded.unwrap_or(Quorums {
@@ -276,8 +276,8 @@ impl JournalManager {
     }
 
     /// Refuses to write over a journal that is newer than the database. `recover` has checked this
-    /// before the database was opened. But it did not see the drives that returned since, nor those
-    /// that only the database lists.
+    /// before the database was opened. But `recover` did not see the drives that have returned
+    /// since, nor the drives that only the database lists.
     fn check_database(&self, survey: &Survey, starts: u64) -> Result<(), String> {
         let (database_epoch, (drives_epoch, _)) = (self.position.epoch, survey.newest());
         if drives_epoch > database_epoch {
