@@ -45,8 +45,9 @@ impl CredentialStore for MetadataCredentials {
     }
 }
 
-/// Returns the credential of the context's key, unless it has expired. Expiry changes no row, so a
-/// cached context can hold an expired key.
+/// Returns the credential of the context's access key, unless the key has expired. `context` is the
+/// caller's data from the metadata. A key's expiry changes no database row, so a cached context can
+/// hold an expired key.
 pub(crate) fn usable(context: &Context, token: Option<&str>, now_ms: u64) -> Option<Credential> {
     let caller = context.caller.as_ref();
     let expires_ms = caller.and_then(|caller| caller.expires_ms);

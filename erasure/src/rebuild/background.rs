@@ -1,7 +1,8 @@
 //! Splits a blob into runs (consecutive stripes that are read together) for background work.
 //!
 //! The memory for one short run is reserved throughout. A longer run is more efficient. It borrows
-//! spare memory from the budget and returns it when the run ends.
+//! unused memory from the read budget (the process's memory limit for reads), and returns that
+//! memory when the run ends.
 
 use std::ops::Range;
 
@@ -14,8 +15,8 @@ use crate::get::{memory_of_run, run_stripes, stripes_of};
 /// Maximum data bytes of a run on local drives. Long runs help because each drive call wakes
 /// threads. Doubling this value saved nothing more.
 const LOCAL_RUN_DATA_BYTES: u64 = 8 << 20;
-/// Maximum data bytes of a run over a network. A longer read could take so long that it counts as
-/// late, and other fragments would be read in its place.
+/// Maximum data bytes of a run over a network. A longer read could be mistaken for a slow drive,
+/// and other fragments would then be read in its place.
 const REMOTE_RUN_DATA_BYTES: u64 = 4 << 20;
 
 /// Maximum bytes of a run when a single fragment is copied or verified. Each run costs a hard disk
@@ -75,7 +76,8 @@ impl<'a> Runs<'a> {
         self.remaining_stripes.is_empty()
     }
 
-    /// Returns the stripes of the next run, with the usual length of a client's run.
+    /// Returns the stripes of the next run. The run is short: as long as the runs that serve a
+    /// client's read.
     pub(crate) fn next_short(&mut self) -> Option<Range<u64>> {
         self.spare = None;
         self.take(run_stripes(self.location.placement.layout))

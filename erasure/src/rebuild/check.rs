@@ -17,7 +17,7 @@ use crate::location::BlobLocationExt as _;
 use crate::placement::{Group, Order, pick, space_needed, weighted};
 use crate::rebuild::background::{Reads, Runs};
 
-/// Timeout for reading one run of blocks from a drive.
+/// Timeout for reading one run (a range of consecutive blocks) from a drive.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// The result of verifying one fragment on a drive.
@@ -34,8 +34,8 @@ pub enum FragmentCheck {
 }
 
 impl Blobs {
-    /// Verifies every block of a fragment, on its drive's node. Memory: one run of its blocks, from
-    /// the read budget.
+    /// Verifies every block of a fragment, on its drive's node. Reserves the memory for one run (a
+    /// range of consecutive blocks) from the read budget.
     #[boxed]
     pub async fn check_fragment(
         &self,
@@ -114,10 +114,14 @@ impl Blobs {
 
     /// Chooses drives in the blob's pool for the fragments `indices`.
     ///
-    /// Drives in `excluded` and drives with another fragment of the blob are excluded. Targets come from
-    /// the zones and nodes with the fewest other fragments, weighted by free space. In a large
-    /// pool, all blobs on the same drives get the same targets. If there are too few drives, the
-    /// last indices get no target.
+    /// Skips the drives in `excluded` and the drives that already hold a fragment of the blob.
+    /// Targets come from the zones and nodes with the fewest other fragments. If there are too few
+    /// drives, the last indices get no target.
+    ///
+    /// In a small pool, the choice among those drives is random, weighted by free space. In a large
+    /// pool, it follows a `Group`: a ranking of the drives that is derived from the blob's current
+    /// drives. Blobs that share their drives thus get the same targets, so repairs do not multiply
+    /// the number of distinct drive sets.
     pub fn choose_targets(
         &self,
         location: &BlobLocation,

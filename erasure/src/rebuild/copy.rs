@@ -23,7 +23,7 @@ pub enum CopyError {
 
 impl Blobs {
     /// Copies a fragment from one drive to another and returns the outcome on the target. The
-    /// source is kept. The caller must record the intended write beforehand.
+    /// source is kept. The caller must first record the intended write in the metadata.
     ///
     /// # Errors
     /// See [`CopyError`].

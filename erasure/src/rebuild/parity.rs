@@ -33,8 +33,9 @@ pub enum ParityCheck {
 }
 
 impl Blobs {
-    /// Compares all of a blob's parity with its data. Memory: one run of stripes, from the read
-    /// budget. Cost: all fragments are read, and `m` blocks per stripe are rebuilt.
+    /// Compares all of a blob's parity with its data. Reads all fragments, and rebuilds `m` blocks
+    /// per stripe. Reserves the memory for one run (consecutive stripes that are read together)
+    /// from the read budget.
     #[boxed]
     pub async fn check_parity(&self, location: &BlobLocation) -> ParityCheck {
         if let Err(malformed) = location.check() {

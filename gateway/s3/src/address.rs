@@ -14,8 +14,8 @@ use super::error::{ErrorCode, S3Error};
 use super::header;
 use super::name::{BucketName, ObjectKey};
 
-/// Addressing settings, including the domains for virtual-host style requests. There are none by
-/// default.
+/// Addressing settings, including the domains for virtual-host style requests. By default there are
+/// no domains.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Addressing {
     domains: Vec<String>,
@@ -80,8 +80,8 @@ impl Addressing {
         Self { domains, ..*self }
     }
 
-    /// Returns the request's host and, if it is outside all configured domains, the bucket names
-    /// that it could begin with.
+    /// Returns the request's host, and the leading parts of the host that are valid bucket names.
+    /// The list is empty for an IP address and for a host within a configured domain.
     pub fn possible_buckets(&self, head: &Parts) -> (String, Vec<BucketName>) {
         let host = normalize_host(host(head).unwrap_or_default());
         if self.covers(&host) || host.parse::<IpAddr>().is_ok() {

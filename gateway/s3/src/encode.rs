@@ -56,9 +56,10 @@ pub fn fits_xml(text: &str) -> bool {
     text.bytes().fold(true, is_plain) || !text.chars().any(is_forbidden_in_xml)
 }
 
-/// The first byte of a token, which distinguishes it from later formats.
+/// The first byte of a continuation token: the version of its format.
 const TOKEN_VERSION: u8 = 1;
-/// Maximum accepted length of a token. A position is a key (1024 bytes) and a little more.
+/// Maximum accepted length of a token. A token encodes a position in a listing, which is a key (up
+/// to 1024 bytes) and a few more fields.
 const MAX_TOKEN_LEN: usize = 4096;
 
 /// Returns the continuation token for a position. It is opaque to clients, and its content is not

@@ -288,7 +288,7 @@ impl S3Error {
     }
 
     /// Returns why the request was refused, if the client may retry it unchanged. A `SlowDown`
-    /// without an explicit reason is attributed to the memory budget.
+    /// without an explicit reason is reported as a shortage of memory.
     pub fn abort_reason(&self) -> Option<AbortReason> {
         let named = self.detail.as_ref().and_then(|detail| detail.abort_reason);
         named.or(match self.code {

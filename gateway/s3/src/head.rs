@@ -67,7 +67,7 @@ impl Headers {
         Ok(Self::unchecked(headers))
     }
 
-    /// [`Self::of_unchecked`] for the fields of a form.
+    /// Treats a form's fields as headers, without calling [`Self::check_features`].
     pub fn unchecked(fields: HeaderMap) -> Self {
         let bits = fields.keys().map(bit_of);
         let names = bits.fold(0, |all, bit| all | bit);
@@ -257,8 +257,9 @@ const CONTENT_HEADERS: [&str; 6] = [
     "expires",
 ];
 
-/// Returns whether presigners put this standard HTTP header into the query. That applies to
-/// conditions and to headers stored with an object. `name` must be in lower case.
+/// Returns whether presigners put this standard HTTP header into the query. They do so with
+/// conditional headers and with the headers that are stored with an object. `name` must be in lower
+/// case.
 pub fn is_hoisted(name: &str) -> bool {
     const HOISTED: [&str; 13] = [
         "cache-control",
@@ -304,8 +305,8 @@ fn is_not_hoisted(name: &str, value: &str) -> bool {
 enum Rule {
     /// The header's feature is not implemented.
     Refuse,
-    /// The values in `implemented` are accepted. Those in `known` exist at AWS but are not
-    /// implemented. Any other value is invalid.
+    /// The header has a fixed set of values. The values in `implemented` are accepted. The values
+    /// in `known` exist at AWS but are not implemented. Any other value is invalid.
     Canned {
         implemented: &'static [&'static str],
         known: &'static [&'static str],

@@ -28,9 +28,9 @@ headers! {
     AS_OF "x-holdfast-as-of"
     COMMIT "x-holdfast-commit"
     GROUP "x-holdfast-group"
-    // An import sends its store's id in this header, so that a store can refuse to import from
-    // itself. The name lacks the prefix `x-holdfast-`, because a source that runs an older release
-    // would reject an unknown header with that prefix.
+    // When a Holdfast installation imports a bucket, it sends its own id in this header, so that it
+    // can refuse to import from itself. The name lacks the prefix `x-holdfast-`, because a source
+    // that runs an older release would reject an unknown header with that prefix.
     IMPORTER "x-importing-cluster"
     REPLICA "x-amz-holdfast-replica"
     CONTENT_MD5 "content-md5"

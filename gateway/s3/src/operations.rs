@@ -1,7 +1,9 @@
 //! The single list of implemented S3 operations.
 //!
-//! It generates `op/kind.rs` and the match in `parse`, and in the gateway `pipeline/service.rs`,
-//! `pipeline/dispatch.rs` and `ops/service.rs`. An entry consists of:
+//! Macros generate code from it: `op/kind.rs` and the match in `parse` in this crate, and
+//! `pipeline/service.rs`, `pipeline/dispatch.rs` and `ops/service.rs` in the gateway.
+//!
+//! The operations under `store` each have a method in the trait `S3Service`. An entry consists of:
 //!
 //! - `read` or `write`. When the client disconnects, a read is cancelled, and a write is rolled
 //!   back unless its commit has begun.
@@ -9,12 +11,13 @@
 //!   and its output type, if any.
 //! - `method`: the operation's name in `S3Service`, and the name of the `Handler` method that
 //!   implements it.
-//! - `answer`: the function that builds the HTTP response, in the scope of `dispatch.rs`. For a
-//!   write it receives the output, and for a read also the input. If it is omitted, the function in
-//!   `dispatch.rs` with the method's name calls the store and builds the response.
+//! - `answer`: the function that builds the HTTP response. Its names are resolved in `dispatch.rs`.
+//!   For a write it receives the output, and for a read also the input. If `answer` is omitted,
+//!   `dispatch.rs` has a function with the same name as `method`, which calls the method and builds
+//!   the response.
 //!
-//! The operations under `dispatch` have no method of their own in a store. Their `answer` is a
-//! function in `dispatch.rs`.
+//! The operations under `dispatch` have no method in `S3Service`. Their `answer` is a function in
+//! `dispatch.rs`.
 
 /// Passes the list of operations to the given macro.
 #[macro_export]
@@ -319,7 +322,7 @@ macro_rules! operations {
                 answer: no_content,
             }
 
-            /// Opens an atomic group.
+            /// Opens an atomic group: a set of writes that become visible together.
             write CreateGroup(CreateGroupInput) -> GroupOutput {
                 method: create_group,
                 answer: |group| document(xml::group::group_document(group)),

@@ -1,6 +1,6 @@
 //! Protects the audit log's bucket from changes that the server makes without a client's request.
 //!
-//! Such a change is called a *server copy*: a write that a replication rule or an import makes.
+//! Such a change is called a server copy: a write that a replication rule or an import makes.
 
 use holdfast_identity::{CHANGE_AUDIT_LOG, is_change};
 use holdfast_metadata::identity::BucketContext;

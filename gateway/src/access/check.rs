@@ -2,9 +2,12 @@
 //! such action with the kind of resource that it applies to.
 //!
 //! Some decisions depend on the stored version's ACL or tags, which are not loaded yet when the
-//! request line and headers are checked. Such an action passes *provisionally*, and is checked
-//! again after the lookup. A *past state* is the bucket as of a snapshot or an earlier time.
-//! Decisions are recorded in the request's *trail*, which becomes its audit event.
+//! request line and headers are checked. Such an action passes provisionally, and is checked again
+//! once the version is loaded. Decisions are recorded in the request's `trail`, which collects the
+//! details of its audit event.
+//!
+//! A past state is the bucket as of a snapshot or an earlier time. A request's document is its XML
+//! body.
 
 use std::cell::{Cell, OnceCell};
 
@@ -22,7 +25,8 @@ use super::needs::{self, Need, Scope};
 use super::{Object, is_own, uses_acls};
 use crate::request::Request;
 
-/// A request and one of its resources. It supplies the condition keys.
+/// The authorization of one request on one resource. It also supplies the values of the policies'
+/// condition keys, in `conditions.rs`.
 pub(super) struct Check<'a> {
     pub(super) request: &'a Request,
     /// `None` if only the caller's own policies apply.
@@ -39,7 +43,8 @@ pub(super) struct Check<'a> {
     pub(super) scope: Cell<Scope>,
     /// Whether a condition needed the request's XML document before that was read.
     pub(super) lacked_document: Cell<bool>,
-    /// Whether an action passed only provisionally, so that a later check must decide it.
+    /// Whether an action passed only provisionally, so that a later check must make the final
+    /// decision.
     pub(super) is_provisional: Cell<bool>,
     /// The cached value of `aws:SourceIp`, which a policy may test many times.
     pub(super) source_ip: OnceCell<String>,
@@ -194,8 +199,8 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Returns whether MinIO compatibility implies the action, so that it needs no Allow. An
-    /// explicit Deny still applies.
+    /// Returns whether the action needs no Allow, because MinIO compatibility is on and MinIO
+    /// grants the action implicitly. An explicit Deny still applies.
     pub(super) fn is_implied(&self, need: Need, decision: &Decision<'_>) -> bool {
         let facts = &self.request.facts;
         facts.is_like_minio
@@ -219,12 +224,12 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns why an action is refused regardless of policies and ACLs, if it is. This protects
-    /// metadata backups, which contain all secrets.
+    /// Returns the reason if the action is refused regardless of policies and ACLs. Such a refusal
+    /// protects metadata backups, which contain all secrets.
     pub(super) fn guard(&self, action: &str, scope: Scope) -> Option<&'static str> {
         // With this scope, `s3:GetObject` is needed only for a write's ETag condition, which reads
-        // no content. Limited keys from `holdfast admin key create` must remain able to send such
-        // writes.
+        // no content. Limited keys (root keys with a policy, from `holdfast admin key create`) must
+        // remain able to send such writes.
         if scope == Scope::Key {
             return None;
         }
@@ -272,8 +277,8 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Refuses DeleteObjects or GetObjects as a whole if no key could be allowed, so that its
-    /// document need not be read.
+    /// Refuses DeleteObjects or GetObjects as a whole if the action can't be allowed on any object
+    /// key. The request's document then need not be read.
     fn require_any_key(&self, need: Need) -> Result<(), S3Error> {
         let caller = self.request.identity();
         let name = self

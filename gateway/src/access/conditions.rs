@@ -1,11 +1,19 @@
-//! Supplies the values of policy condition keys. A value is looked up only when a relevant
-//! statement uses it.
+//! Supplies the values of the condition keys of IAM policies, such as `aws:SourceIp`. A value is
+//! looked up only when a relevant statement uses it. In this file, `key` is always a condition key
+//! in lower case.
 //!
-//! A key exists only for operations that act on its header or parameter. Otherwise a client could
-//! satisfy a condition with a header that has no effect.
+//! A condition key has a value only for operations that act on its header or parameter. Otherwise a
+//! client could satisfy a condition with a header that has no effect.
 //!
-//! [`Facts`] are the request's unvalidated headers and parameters. Its *document* is its XML body.
-//! A *staged write* belongs to an atomic group, and becomes visible only when that group is
+//! Two results say that the value is not available:
+//!
+//! - `Lookup::Unknown`: a Deny that tests the value applies, and an Allow that tests it does not.
+//! - `Lookup::NeedsObject`: the condition is left undecided, so the request passes if some value
+//!   would allow it. This is used when another check decides: a later one on the stored object, or
+//!   an earlier one on the request that chose the value.
+//!
+//! [`Facts`] are the request's unvalidated headers and parameters. The request's document is its
+//! XML body. A staged write belongs to an atomic group, and becomes visible only when that group is
 //! committed.
 
 use std::borrow::Cow;
@@ -37,9 +45,9 @@ impl Conditions for Check<'_> {
                         id,
                         arn: name.arn(region),
                     },
-                    // The request names the default KMS key by its alias, and it is not known here
-                    // which key that is. Report the value as unknown, so that the alias can't evade
-                    // a Deny that names the key.
+                    // The request names the default KMS key by its alias, and this code does not
+                    // know which KMS key that is. Report the value as unknown, so that the alias
+                    // can't evade a Deny on that KMS key.
                     None if KmsKeyName::is_default_alias(&id) => Lookup::Unknown,
                     None => Lookup::One(id),
                 }
@@ -81,7 +89,7 @@ impl Check<'_> {
         text_value(self.facts().header(name))
     }
 
-    /// Returns the header that a key such as `s3:x-amz-acl` is named after.
+    /// Returns the value of the header that a condition key such as `s3:x-amz-acl` is named after.
     fn header_of(&self, key: &str) -> Lookup<'_> {
         let name = key.strip_prefix("s3:").and_then(|name| name.parse().ok());
         name.map_or(Lookup::Absent, |name| self.header(name))
@@ -126,14 +134,14 @@ impl Check<'_> {
             "s3:delimiter" if operation == Op::ListHistory => {
                 text_value(facts.parameter("delimiter"))
             }
-            // A change feed contains all keys. An unknown value means that a permission which is
-            // limited to some prefixes does not suffice.
+            // The change feed and the folder usage cover the whole bucket. `Unknown` ensures that
+            // an Allow which is limited to some prefixes does not apply.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
             "s3:prefix" | "s3:delimiter" if operation == Op::GetFolderUsage => Lookup::Unknown,
             "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),
             "s3:versionid" => text_value(self.version_id),
             // For a write, `If-Match: *` and `If-None-Match: "x"` don't prevent a blind overwrite.
-            // They count as absent, so that they don't satisfy a policy that requires conditional
+            // Treat them as absent, so that they don't satisfy a policy that requires conditional
             // writes.
             "s3:if-match" => {
                 let deletes = matches!(operation, Op::DeleteObject | Op::DeleteObjects);
@@ -170,9 +178,12 @@ impl Check<'_> {
         }
     }
 
-    /// Returns the value of a condition key when a group's commit is authorized for one staged
-    /// write. The write's headers were checked when it was staged, and are not stored. So their
-    /// keys are `NeedsObject`, with which the commit passes if any value would be allowed.
+    /// Returns the value of a condition key while CommitGroup is authorized for one staged write.
+    /// Returns `None` in other checks, and for condition keys that don't describe the write.
+    ///
+    /// The write's headers were checked when it was staged, and are not stored. Their condition
+    /// keys are therefore left undecided (`NeedsObject`), and the commit passes if at least one
+    /// value would be allowed.
     fn staged_write_key(&self, key: &str) -> Option<Lookup<'static>> {
         if self.facts().operation() != Op::CommitGroup || self.scope.get() != Scope::Key {
             return None;
@@ -206,15 +217,15 @@ impl Check<'_> {
         match facts.operation() {
             _ if facts.creates_object() && is_tag => request_tags(&facts.tags, key),
             _ if facts.creates_object() => self.creation_header_key(key),
-            // CreateMultipartUpload was authorized with these values, and later requests can't change
-            // them. So the later requests pass if some values would be allowed. `authorize_inherited`
-            // checks the tags and ACL of another caller's upload.
+            // CreateMultipartUpload was authorized with these values, and later requests can't
+            // change them. So leave the values undecided for the later requests. If another caller
+            // created the upload, `authorize_inherited` checks its tags and ACL.
             Op::UploadPart | Op::UploadPartCopy | Op::CompleteMultipartUpload
                 if self.scope.get() == Scope::Key =>
             {
                 Lookup::NeedsObject
             }
-            // A restore checks each of its objects later.
+            // Leave the values undecided, because a restore checks each of its objects later.
             Op::StartRestore | Op::CancelRestore if self.scope.get() == Scope::Key => {
                 Lookup::NeedsObject
             }
@@ -274,8 +285,8 @@ impl Check<'_> {
         read(document)
     }
 
-    /// Returns a tag of the stored version. As at AWS, writes and deletes of a key can't test the
-    /// existing object's tags.
+    /// Returns a tag of the stored version. As at AWS, a condition on a write or a delete can't
+    /// test the existing object's tags.
     fn existing_tag(&self, tag: &str) -> Lookup<'_> {
         match (self.scope.get(), self.stored) {
             (Scope::Version, VersionLookup::Unread) => Lookup::NeedsObject,
@@ -363,7 +374,7 @@ impl Check<'_> {
     }
 }
 
-/// Returns whether a key refers to an attribute that an object gets when it is created.
+/// Returns whether a condition key refers to an attribute that an object gets when it is created.
 fn is_new_object_key(key: &str) -> bool {
     const PREFIXES: [&str; 7] = [
         "s3:requestobjecttag",
@@ -398,8 +409,8 @@ fn flag(value: bool) -> Lookup<'static> {
     Some(if value { "true" } else { "false" }).into()
 }
 
-/// Returns `BUCKET/KEY` with the real bucket name, so that an alias can't evade a condition on a
-/// copy's source.
+/// Returns `BUCKET/KEY` with the real bucket name in place of the alias of a past state, such as
+/// `films--v1-s3alias`. The alias then can't evade a condition on a copy's source.
 fn without_alias(path: String) -> String {
     let (name, key) = path.split_once('/').unwrap_or_default();
     match BucketName::parse_addressed(name) {

@@ -1,8 +1,8 @@
 //! Authorizes notification rules. Events reveal object keys, so a caller who is denied a listing
 //! must not subscribe a webhook to them.
 //!
-//! A rule's *author* is the user, role or account that saved it. It is stored with the rule, so
-//! that the status report can check the rule against later Deny statements.
+//! A rule's author is the user, role or account that saved it. The author is stored with the rule,
+//! so that `holdfast admin status` can check the rule against later Deny statements.
 
 use holdfast_identity::{Conditions, Decision, Identity, Lookup, Principal, Query, arn, evaluate};
 use holdfast_metadata::events::{NotificationRule, decode_filter};

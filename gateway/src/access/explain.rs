@@ -1,7 +1,7 @@
 //! Explains whether a principal may perform an action, using the same checks as a real request.
 //!
-//! The admin API calls it for an administrator. A *past state* is a bucket as of a snapshot or an
-//! earlier time, which clients address by an alias of the bucket's name.
+//! The admin API calls this module for an administrator. A past state is a bucket as of a snapshot
+//! or an earlier time, which clients address by an alias of the bucket's name.
 
 use holdfast_identity::{Outcome, Principal};
 use holdfast_macros::boxed;
@@ -54,7 +54,7 @@ pub struct Explanation {
     pub allowed: bool,
     /// One step for each action that the request needs.
     pub steps: Vec<AuditDecision>,
-    /// Set if a past state of the object lacks a protection of the current one.
+    /// Set if the object in a past state lacks the tags, encryption or ACL that protect it now.
     pub history_warning: Option<String>,
 }
 
@@ -142,8 +142,8 @@ pub async fn explain<'a>(
     })
 }
 
-/// Resolves the question's name to an operation. If the name is an action, also returns that
-/// action.
+/// Resolves `question.action` to an operation. If it names an IAM action and not an operation, also
+/// returns that action.
 fn resolve(question: &Question<'_>) -> Option<(OperationKind, Option<Need>)> {
     let name = question.action;
     if [needs::READ_HISTORY, "ReadHistory"]
@@ -190,8 +190,9 @@ fn resource<'q>(
     }
 }
 
-/// Builds the request's facts. Condition keys such as `s3:x-amz-acl` also become headers, because
-/// headers can require further actions. For a listing, the key is used as the prefix.
+/// Builds the `Facts` (headers and parameters) of the hypothetical request. Condition keys such as
+/// `s3:x-amz-acl` also become headers, because headers can require further actions. For a listing,
+/// `question.key` is used as the prefix.
 fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
     let mut headers = HeaderMap::new();
     for (key, value) in question.conditions {

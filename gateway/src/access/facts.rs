@@ -3,7 +3,7 @@
 //! They are not validated yet. A value that the operation's parser will reject may be interpreted
 //! in any way, because such a request never runs.
 //!
-//! The request's *document* is its XML body. It is read only after the request line and the headers
+//! The request's document is its XML body. It is read only after the request line and the headers
 //! have been authorized.
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub(crate) struct Facts {
     pub(super) query: Query,
     pub(crate) is_secure: bool,
     pub(super) tls_version: Option<TlsVersion>,
-    /// Set if the request's address is that of a proxy.
+    /// Set if the client's address is unknown, because the request's address is that of a proxy.
     pub(crate) unknown_client: Option<UnknownClient>,
     /// The store's region as clients name it, or `None` if it is unknown.
     pub(crate) region: Option<Arc<str>>,
@@ -56,16 +56,19 @@ pub(crate) struct Facts {
     pub(crate) is_server_copy: bool,
     /// The tags that the request gives to an object or a new bucket.
     pub(super) tags: BTreeMap<String, String>,
-    /// Set if `tags` and the ACL are those of a stored object or upload.
+    /// Set if the write reuses the attributes of a stored object or upload, as a rename does.
+    /// `tags` then holds the stored tags.
     pub(super) inherited: Option<Inherited>,
-    /// The `If-Match` that applies to the key being checked.
+    /// The `If-Match` that applies to the object key being checked.
     pub(super) if_match: Option<String>,
     /// The `x-amz-date` of a form with a version 4 signature, in seconds. The form's signed policy
     /// covers this field.
     pub(super) form_signed_secs: Option<u64>,
     /// `None` until the request is parsed.
     pub(super) document: Option<Document>,
-    /// Condition values that an administrator supplies for an explanation.
+    /// Values that take precedence over the usual lookup of their condition keys. They come from an
+    /// administrator's question in `explain`, from the request that started a restore, or from a
+    /// form's signature.
     pub(super) assumed: ConditionValues,
 }
 

@@ -1,8 +1,8 @@
-//! Stops the replication of a key if a policy now denies that key to the user who set up the
-//! replication.
+//! Stops the replication of an object key if a policy now denies the user who set up the
+//! replication access to that key.
 //!
-//! A *route* is the set of a bucket's replication rules for one destination bucket. Its *author* is
-//! the user, role or account that saved the rules. The replication task calls this module before it
+//! A route is the set of a bucket's replication rules for one destination bucket. Its author is the
+//! user, role or account that saved the rules. The replication task calls this module before it
 //! sends a key. Only a Deny that certainly applies stops the key. A Deny that depends on a client's
 //! address or on the time is only reported in `holdfast admin status`.
 
@@ -22,7 +22,7 @@ use crate::kms::KmsKeyName;
 pub struct PendingCopy<'a> {
     /// The route's rules.
     pub plan: &'a RoutePlan,
-    /// The route's bucket.
+    /// The bucket that is replicated.
     pub source: &'a BucketContext,
     /// The region in the ARNs of KMS keys.
     pub region: &'a str,
@@ -33,8 +33,8 @@ pub struct PendingCopy<'a> {
 }
 
 impl PendingCopy<'_> {
-    /// Returns why the key must be held back, if the author is denied an action needed to copy one
-    /// of its versions.
+    /// Returns why the key must not be replicated, if the author is denied an action needed to copy
+    /// one of its versions.
     ///
     /// # Errors
     /// If the metadata can't be read.
@@ -45,7 +45,8 @@ impl PendingCopy<'_> {
         let author = match &plan.author {
             None => None,
             // The rules were saved with a root key. The destination need not be checked here,
-            // because each write evaluates its policy for the account's root.
+            // because each replicated write evaluates the destination's bucket policy for the
+            // account's root.
             Some(RuleAuthor::Account) => Some(Author::from(Identity::root(
                 source.access.owner.clone(),
                 "",

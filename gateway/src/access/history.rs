@@ -1,7 +1,9 @@
-//! Authorizes reading a key's history, and the restores that S3 requests start.
+//! Authorizes reading an object key's history (its deleted and overwritten objects), and restoring
+//! objects from that history.
 //!
-//! A restore runs in a worker. It checks each key as the copy or delete that its requester could
-//! send instead, with the requester's current policies and the connection of the original request.
+//! A restore runs in a background worker. The worker checks each key as if the requester had sent
+//! the equivalent copy or delete. It uses the requester's current policies, and the connection's
+//! properties (such as the address) from the original request.
 
 use std::sync::Arc;
 
@@ -69,7 +71,8 @@ pub(crate) fn may_list(
     Check::listing(request, object(bucket, prefix)).would_allow(needs::main(kind, None))
 }
 
-/// Requires the action of another operation on the bucket.
+/// Requires the IAM action of the operation `kind` on the bucket, in addition to the request's own
+/// action.
 pub(crate) fn authorize_also(
     request: &Request,
     kind: OperationKind,
@@ -89,7 +92,7 @@ pub(crate) fn authorize_restore_of(
     Check::of(request, object(bucket, path)).require(needs::main(OperationKind::PutObject, None))
 }
 
-/// Returns the caller, and what [`check_restored_key`] needs to know about the request.
+/// Returns the caller, and the request's properties that [`check_restored_key`] needs later.
 pub(crate) fn requester<'r>(
     request: &'r Request,
     bucket: &BucketContext,
@@ -115,10 +118,12 @@ pub(crate) fn requester<'r>(
     Ok((identity, requester))
 }
 
-/// Decides whether a requester may give a key the object `entry.from`, or delete it if that is `None`.
+/// Decides whether a requester may restore a key to the past object `entry.from`, or delete the key
+/// if `entry.from` is `None`.
 ///
 /// # Errors
-/// The missing right. It names no user, because other accounts may read a restore's report.
+/// A message that names the missing permission. It names no user, because other accounts may read a
+/// restore's report.
 pub fn check_restored_key(
     identity: &Arc<Identity>,
     bucket: &Arc<BucketContext>,

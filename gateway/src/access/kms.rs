@@ -10,7 +10,8 @@ use super::check::{Check, denial};
 use crate::request::Request;
 
 const CONTEXT: &str = "kms:encryptioncontext:";
-/// The entry that the server adds to every encryption context. Policies never see a client's entry of this name.
+/// The name of the entry that the server adds to every encryption context. Policies never see a
+/// client's entry of this name.
 const OBJECT_ARN: &str = "aws:s3:arn";
 
 /// The operation that a key is needed for.
@@ -61,7 +62,7 @@ pub(crate) fn has_key_rights_by_object(caller: &Identity) -> bool {
     keys.any(|key| key.strip_prefix(CONTEXT) == Some(OBJECT_ARN))
 }
 
-/// The condition keys of the request that S3 would send to KMS at AWS.
+/// The condition keys of a KMS request, as AWS's S3 would send it to AWS's KMS.
 struct KeyConditions<'a> {
     key_arn: &'a str,
     object: Option<&'a str>,
@@ -115,8 +116,8 @@ impl Conditions for KeyConditions<'_> {
 }
 
 impl KeyConditions<'_> {
-    /// Returns the object's ARN. A *fork* is a writable clone of a *base* bucket. For an object in
-    /// a fork, a Deny also matches the ARNs that the object has in the base buckets.
+    /// Returns the object's ARN. A fork is a writable clone of another bucket, its base. For an
+    /// object in a fork, a Deny also matches the ARNs that the object has in the base buckets.
     fn object_arn<'o>(&self, object: &'o str) -> Lookup<'o> {
         let request = self.request.request;
         let (name, key) = object

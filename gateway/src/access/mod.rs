@@ -3,18 +3,18 @@
 //!
 //! Each check runs as soon as its inputs are known:
 //!
-//! 1. [`authorize`] uses only the request line and headers (the *head*). Most refusals happen here.
+//! 1. [`authorize`] uses only the request line and headers (the head). Most refusals happen here.
 //! 2. [`authorize_parsed`] checks the source of a copy or rename, and conditions on the request's
-//!    document.
+//!    document (its XML body).
 //! 3. [`authorize_version`] or [`authorize_missing`] is called by the operation that looks up a
 //!    version, because the ACL and tags must be those of the version that is served.
 //!
 //! A refusal tells the client the action and the resource. Its cause, which names the deciding
 //! statement, goes only to the log.
 //!
-//! A *past state* is a bucket as of a snapshot or an earlier time. A *limited key* is a root key
-//! with a policy, from `holdfast admin key create`. Such keys existed in releases before IAM, and
-//! keep the behavior that they had there. The code therefore calls them *released* keys.
+//! A past state is a bucket as of a snapshot or an earlier time. A limited key is a root key with a
+//! policy, from `holdfast admin key create`. Such keys predate IAM support and keep their original
+//! behavior. The module `released_keys` has their additional checks.
 
 mod audit_log;
 mod check;
@@ -143,8 +143,8 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
     Ok(authorized)
 }
 
-/// Runs the checks that need the parsed operation. `request` must already have the facts of its
-/// document.
+/// Runs the checks that need the parsed operation. `Facts::add_document` must already have been
+/// called on the request.
 pub(crate) fn authorize_parsed(
     request: &Request,
     target: &Target,
@@ -195,8 +195,8 @@ pub(crate) fn authorize_listed(
     Ok(())
 }
 
-/// Refuses GetObjects on a past state as a whole unless one of its keys can be allowed. Otherwise
-/// the lookup would reveal to every caller whether the state exists.
+/// Refuses GetObjects on a past state as a whole unless at least one of its keys can be allowed.
+/// Otherwise the lookup would reveal to every caller whether that state exists.
 pub(crate) fn authorize_any_listed<'a>(
     request: &Request,
     objects: impl Iterator<Item = Object<'a>>,
@@ -268,8 +268,8 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
     if request.is_legacy_limited_key() && is_own(request, object.bucket) {
         return Ok(());
     }
-    // With MinIO compatibility, read permission implies listing only if it does not depend on the
-    // object's ACL and tags.
+    // With MinIO compatibility, permission to read implies permission to list. That must not apply
+    // if the read passed only provisionally, because it depends on the object's ACL or tags.
     let strict = (request.facts.is_like_minio && check.is_provisional.get()).then(|| {
         let mut strict = request.clone();
         strict.facts.is_like_minio = false;
@@ -280,7 +280,7 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
         scope: Scope::Bucket,
     });
     // Refuse with the same message as for an object that exists, so that the response does not
-    // reveal which is the case.
+    // reveal whether the object exists.
     listing.map_err(|denied| {
         let cause = denied.cause().map(ToString::to_string).unwrap_or_default();
         let reason = format!("the object does not exist, and {cause}");

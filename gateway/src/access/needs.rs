@@ -2,7 +2,7 @@
 //!
 //! The match in [`rule`] is exhaustive, so a new operation does not compile until it has an action.
 //!
-//! A *past state* is a bucket as of a snapshot or an earlier time.
+//! A past state is a bucket as of a snapshot or an earlier time.
 
 use holdfast_s3::header;
 use holdfast_s3::op::OperationKind;
@@ -18,11 +18,11 @@ pub(super) enum Scope {
     NewBucket,
     /// The bucket.
     Bucket,
-    /// A key, regardless of the object stored under it.
+    /// An object key, regardless of the object stored under it. Writes and deletes have this scope.
     Key,
     /// A stored version, whose ACL and tags apply.
     Version,
-    /// Each key that the request's document lists.
+    /// Each object key that the request's XML body lists.
     EachKey,
 }
 
@@ -234,12 +234,14 @@ pub(super) fn all(
     std::iter::once(main).chain(added.map(move |action| Need { action, ..main }))
 }
 
-/// Whether the operation reads or restores the history of a `path`, which counts as listing it.
+/// Returns whether the operation lists or restores the history of the folder or file in its `path`
+/// parameter. Such an operation also needs permission to list that path.
 pub(super) fn names_path(kind: OperationKind) -> bool {
     rule(kind).action == READ_HISTORY
 }
 
-/// Returns the operation whose action is needed on a version that `kind` looks up.
+/// Returns the operation whose action must be allowed on a version that the operation `kind` looks
+/// up.
 pub(super) const fn lookup_of(kind: OperationKind) -> OperationKind {
     match rule(kind).scope {
         Scope::Version => kind,

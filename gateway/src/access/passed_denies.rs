@@ -2,12 +2,14 @@
 //! for `holdfast admin status`.
 //!
 //! A rule is authorized when it is saved, so a Deny that is added later does not stop it by itself.
-//! Its *author* is the user, role or account that saved it, and is unknown for rules from older
-//! releases. A *fork* is a writable clone of a *base* bucket. Forks from older releases did not
+//! A rule's author is the user, role or account that saved it. The author is unknown for rules from
+//! older releases. A route is the set of a bucket's replication rules for one destination.
+//!
+//! A fork is a writable clone of another bucket, its base. Forks from older releases did not
 //! inherit the base's Deny statements.
 //!
-//! This module only reports. `held_back` stops the replication of keys that the author is
-//! definitely denied.
+//! This module only reports. The module `held_back` stops the replication of keys that the author
+//! is definitely denied.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,8 +31,8 @@ type Result<T> = std::result::Result<T, MetadataError>;
 
 const FORKS_PER_READ: usize = 500;
 
-/// The rules and forks that may bypass a Deny. Each entry names one of them and the first such
-/// Deny.
+/// The rules and forks that may bypass a Deny. Each string is a message that names one rule or
+/// fork, and the first Deny that it may bypass.
 #[derive(Debug, Clone, Default)]
 pub struct BypassedDenies {
     /// Replication rules that need a permission that their author is now denied. If the author is
@@ -42,8 +44,8 @@ pub struct BypassedDenies {
     pub forks: Vec<String>,
 }
 
-/// Checks all rules and forks. It reads all policies only if one of the rules or forks was stored
-/// by an older release.
+/// Finds all rules and forks that may bypass a Deny. All policies are read only if one of the rules
+/// or forks was stored by an older release.
 ///
 /// # Errors
 /// If the metadata can't be read.
@@ -106,7 +108,8 @@ pub async fn deny_passed_by_fork(metadata: Metadata, name: &str) -> Result<Optio
 
 struct Scan {
     metadata: Metadata,
-    /// The policies of users, groups, roles and keys that have a Deny, with their names.
+    /// The policies that have a Deny, each with its account and name. They belong to users, groups,
+    /// roles or access keys.
     policies: OnceCell<Vec<(AccountId, String, AccessPolicy)>>,
 }
 
@@ -121,8 +124,8 @@ impl Scan {
         };
         let author = self.author(route.bucket, plan.author.as_ref()).await?;
         let is_of_root = plan.author == Some(RuleAuthor::Account);
-        // If root saved the rule, skip the destination. A Deny there makes each write fail, so it
-        // is not bypassed, and the status reports those failures separately.
+        // If root saved the rule, skip the destination. A Deny on the destination makes each write
+        // fail, so it is not bypassed. `holdfast admin status` reports those failures separately.
         let destination = match plan.destination.link {
             None if !is_of_root => self.bucket(&plan.destination.bucket).await?,
             _ => None,
@@ -315,7 +318,8 @@ fn bucket_policy(bucket: &BucketContext) -> Option<(String, &AccessPolicy)> {
     ))
 }
 
-/// The known condition keys of the connection over which a rule was saved. The other keys stay undecided.
+/// The known condition keys of the connection over which a rule was saved. All other keys are left
+/// undecided, which `Lookup::NeedsObject` expresses.
 struct AnyConnection {
     is_server_copy: bool,
     address: Option<IpAddr>,

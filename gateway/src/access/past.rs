@@ -1,21 +1,21 @@
 //! Detects protections that an object's past states lack. A past state keeps the tags, encryption
 //! and ACL that it had, so a protection added later does not cover it.
 //!
-//! A *past state* is the bucket as of a snapshot or an earlier time.
+//! A past state is the bucket as of a snapshot or an earlier time.
 
 use holdfast_metadata::model::{Attributes, Bucket, Version};
 use holdfast_metadata::snapshots::{Point, loses_encryption};
 use holdfast_metadata::{Metadata, MetadataError};
 
-/// Maximum number of a key's past states that an explanation examines. Each costs a query.
+/// Maximum number of a key's past states that `warning` examines. Each costs a query.
 const MAX_STATES: usize = 100;
 
-/// Returns the attributes that can restrict access to `later` and that `earlier` lacks: `tags`,
-/// `encryption` and `ACL`.
+/// Returns the names of the attributes that may protect `later` but do not protect `earlier` in the
+/// same way: `tags`, `encryption` and `ACL`.
 pub fn lost_protection(earlier: &Attributes, later: &Attributes) -> Vec<&'static str> {
     let had_grants =
         (earlier.access.as_ref()).is_some_and(|it| it.acl.grants_to_others(it.owner.id));
-    // A policy can depend on the absence of a tag too.
+    // Any difference in the tags counts, because a policy can also depend on the absence of a tag.
     let lost = [
         (earlier.tags != later.tags).then_some("tags"),
         loses_encryption(earlier, later).then_some("encryption"),

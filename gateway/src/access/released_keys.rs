@@ -1,10 +1,11 @@
-//! Stops limited keys from widening access to a bucket. A *limited key* is a root key with a policy
-//! (its *limit*), from `holdfast admin key create`. The code calls them *released* keys, because
-//! they were in use in releases before IAM.
+//! Stops limited keys from widening access to a bucket. A limited key is a root key with a policy
+//! (its limit), from `holdfast admin key create`. The module's name refers to the releases before
+//! IAM support, which issued such keys.
 //!
 //! A limit usually allows `s3:*`. Since release 0.6.0, that would include ways to grant access to
 //! others, which the key's creator never intended. Policy evaluation refuses the actions that 0.6.0
-//! added. This module checks the older actions that now accept ACLs and similar values.
+//! added. This module checks the older actions that can now grant access, for example through an
+//! ACL.
 
 use holdfast_identity::{ObjectOwnership, PublicAccessBlock};
 use holdfast_s3::error::S3Error;

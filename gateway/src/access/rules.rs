@@ -5,8 +5,9 @@
 //! are unknown. The check assumes the worst: a Deny that depends on such a value applies, and an
 //! Allow that depends on one does not.
 //!
-//! A rule's *author* is the user, role or account that saves it. A *route* is the set of a bucket's
-//! rules for one destination, which is in this store or at a *link* (another S3 service).
+//! A rule's author is the user, role or account that saves it. A route is the set of a bucket's
+//! rules for one destination, which is in this store or at a link (a registered external S3
+//! service).
 
 use std::sync::Arc;
 
@@ -53,8 +54,9 @@ pub(crate) fn authorize_destination(
     Ok(())
 }
 
-/// Returns a destination bucket in the form against which rule authors are checked. Its policy's
-/// encryption requirements are removed, because they are enforced for each replica.
+/// Returns a copy of a destination bucket against which a rule's author is checked. The copy's
+/// policy lacks the encryption requirements, because those are enforced when each replica is
+/// written.
 pub(crate) fn as_destination(bucket: &BucketContext) -> BucketContext {
     let mut bucket = bucket.clone();
     if let Some(policy) = &mut bucket.access.policy {
@@ -79,10 +81,10 @@ pub(crate) struct RouteRights<'a> {
 /// An action that a rule performs.
 pub(super) struct RuleAction<'a> {
     pub(super) action: &'static str,
-    /// A final `*` stands for any text.
+    /// The resource's ARN. A final `*` stands for any text.
     pub(super) resource: String,
     pub(super) bucket: Option<&'a BucketContext>,
-    /// If false, the action accompanies another action, and only a Deny refuses it.
+    /// If false, the action accompanies another action and needs no Allow. Only a Deny refuses it.
     needs_allow: bool,
     rule: &'a LinkRule,
 }
@@ -100,8 +102,8 @@ impl<'a> RouteRights<'a> {
         let mut as_author = request.clone();
         as_author.facts.is_server_copy = is_root;
         as_author.facts.is_secure |= is_root;
-        // For root, the destination need not be checked now, because each write evaluates its
-        // policy for the account's root.
+        // For root, the destination need not be checked now, because each replicated write
+        // evaluates the destination's bucket policy for the account's root.
         self.destination.take_if(|_| is_root);
         let conditions = Check::new(&as_author, None, None, None);
         for used in self.uses() {

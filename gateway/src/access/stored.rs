@@ -1,6 +1,6 @@
-//! Authorizes writes that publish attributes chosen by an earlier request: a rename, the later
-//! requests of a multipart upload, and the commit of an atomic group, whose writes were *staged*
-//! (stored but not visible).
+//! Authorizes writes that publish attributes chosen by an earlier request. These writes are a
+//! rename, the later requests of a multipart upload, and the commit of an atomic group. A group's
+//! writes are staged (stored but not visible) until its commit.
 
 use holdfast_identity::{Account, CannedAcl, ConditionValues, Grantee, ObjectAccess, Permission};
 use holdfast_metadata::identity::BucketContext;
@@ -20,7 +20,7 @@ pub(super) struct Inherited {
     /// The condition keys of the ACL. `None` for a private object of the bucket's owner, because
     /// several different headers could have requested that ACL.
     pub(super) acl: Option<ConditionValues>,
-    /// The storage class, encryption and redirect.
+    /// The condition keys of the storage class, the encryption and the website redirect.
     pub(super) headers: ConditionValues,
 }
 

@@ -3,7 +3,7 @@
 use holdfast_net::HttpUrl;
 use serde_json::Value;
 
-/// Large enough for the longest bucket policy.
+/// Maximum length of one argument in the log. It is large enough for the longest bucket policy.
 const MAX_LEN: usize = 32 << 10;
 /// An argument whose name contains one of these is hidden, at any depth.
 const SECRET_NAMES: [&str; 5] = ["secret", "token", "password", "signature", "credential"];
@@ -22,7 +22,8 @@ fn redact(name: &str, value: &mut Value) {
     match value {
         Value::Null | Value::Bool(_) => {}
         _ if SECRET_NAMES.iter().any(|it| name.contains(it)) => *value = "REDACTED".into(),
-        // The path of a webhook is often its only credential.
+        // Keep only a URL's host and port, because the path of a webhook is often its only
+        // credential.
         Value::String(url) if name.ends_with("url") => {
             *url = HttpUrl::parse(url)
                 .map_or_else(|_| "REDACTED".to_owned(), |it| it.authority().to_owned());

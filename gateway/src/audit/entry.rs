@@ -25,8 +25,8 @@ use super::{
     AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditShare, AuditUnavailable,
 };
 
-/// An allowed decision is kept only while a request has fewer than `MAX_ALLOWED` decisions, and a
-/// refusal while it has fewer than `MAX_DECISIONS`.
+/// Limits on the decisions in one event. A decision that allows is kept only while the request has
+/// fewer than `MAX_ALLOWED` decisions. A refusal is kept while it has fewer than `MAX_DECISIONS`.
 const MAX_ALLOWED: usize = 16;
 const MAX_DECISIONS: usize = 100;
 /// Large enough for a percent-encoded path with the longest key.
@@ -64,7 +64,7 @@ struct Details {
     client: Option<(IpAddr, bool)>,
     error: Option<Cow<'static, str>>,
     decisions: Vec<AuditDecision>,
-    /// Set once the event of a request with several keys is recorded.
+    /// Set once the event of a request with several keys has been logged. Later refusals go here.
     late: Option<LateRefusals>,
 }
 
@@ -89,8 +89,8 @@ impl Trail {
         head.extensions.get().cloned().unwrap_or_default()
     }
 
-    /// Returns whether the request gets an event whatever its outcome. If false, it gets one only
-    /// if it is refused, and expensive details can be deferred until then.
+    /// Returns whether the request gets an event whatever its outcome. If false, the request gets
+    /// an event only if it is refused, so the caller can postpone expensive details until then.
     pub const fn is_recording(&self) -> bool {
         self.is_recording
     }
@@ -264,7 +264,8 @@ impl AuditLog {
     /// Opens the entry of a request, and puts its [`Trail`] into `head`.
     ///
     /// # Errors
-    /// If the log is strict and can't be written. The request must not run.
+    /// If the log is strict (it refuses requests that it can't record) and can't be written. The
+    /// request must not run.
     pub fn begin(
         &self,
         service: AuditService,

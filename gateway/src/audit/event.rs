@@ -63,7 +63,8 @@ pub(super) fn encode_line(event: &AuditEvent) -> Bytes {
 
 /// Parses a line and returns its event, if it belongs to this request.
 pub(super) fn event_of_request(line: &[u8], request_id: &str) -> Option<AuditEvent> {
-    // The id is the second field. Parsing every line would take a hundred times as long.
+    // Search only the start of the line, where the id is the second field. Parsing every line would
+    // take a hundred times as long.
     let start = &line[..line.len().min(96)];
     let mut windows = start.windows(request_id.len().max(1));
     windows.find(|it| *it == request_id.as_bytes())?;

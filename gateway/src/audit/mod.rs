@@ -1,12 +1,13 @@
 //! The audit log: one JSON line for each request.
 //!
 //! A service opens an [`AuditEntry`] for a request, and the code that handles the request adds
-//! details through the [`Trail`] in its extensions. The entry becomes an [`AuditEvent`] before the
-//! response begins. It also does so when the client disconnects, because a write may still commit.
+//! details through the [`Trail`] in the request's extensions. The entry becomes an [`AuditEvent`]
+//! before the response begins. It also becomes an event if the client disconnects, because a write
+//! may still commit.
 //!
-//! An event goes to the configured target (`queue`, `target`). It is also kept in memory (`recent`)
-//! if it is a refusal or an operator is tracing requests. If none of these applies, no event is
-//! built.
+//! An event goes to the configured target, which is a file, a webhook or a bucket (see `queue` and
+//! `target`). It is also kept in memory (see `recent`) if it is a refusal or an operator is tracing
+//! requests. If none of these applies, no event is built.
 
 mod arguments;
 mod entry;

@@ -3,7 +3,7 @@
 //!
 //! A batch whose write failed may still have arrived, so an event can be written twice.
 //!
-//! A *strict* log refuses requests while the target fails, and delays each response until its event
+//! A strict log refuses requests while the target fails, and delays each response until its event
 //! is durable. A best-effort log drops events when the queue is full.
 
 use std::collections::VecDeque;
@@ -22,11 +22,11 @@ use tokio_util::sync::CancellationToken;
 use super::{AuditTarget, AuditUnavailable, Strictness};
 use crate::metrics::Metrics;
 
-/// About 100,000 events.
+/// Memory limit of the queue: about 100,000 events.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 /// How long a response waits for its event, and how long shutdown waits for all events.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A write that takes longer than this counts as failing until it ends.
+/// If a write takes longer than this, the target is reported as failing until the write ends.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(50, 2000);
 

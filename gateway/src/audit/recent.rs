@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::AuditEvent;
 use super::entry::is_refusal;
 
-/// Memory limit for refusals and for traced events, each: about 10,000 events.
+/// Memory limit of each of the two rings (refusals and traced events): about 10,000 events.
 const MAX_BYTES: usize = 8 << 20;
 /// A page ends after this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -22,8 +22,8 @@ const TRACE_MS: u64 = 10_000;
 pub struct TracePage {
     /// The events, in the order in which their responses began.
     pub events: Vec<AuditEvent>,
-    /// This process's part of the next cursor, `PROCESS-POSITION`. A full cursor joins several
-    /// parts with `.`.
+    /// This process's part of the next cursor, in the form `PROCESS-POSITION`. A full cursor joins
+    /// the parts of several processes with `.`.
     pub cursor: String,
     /// Number of events dropped before they were fetched, whether or not they match the filter.
     pub missed: u64,
@@ -43,7 +43,7 @@ pub(super) struct Recent {
 struct Ring {
     lines: VecDeque<Bytes>,
     bytes: usize,
-    /// The position of the first line.
+    /// The position of the first line: the number of lines that were dropped before it.
     first: u64,
 }
 

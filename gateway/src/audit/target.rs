@@ -207,8 +207,8 @@ impl BucketTarget {
         };
         let mut request = Request::internal(&id, "holdfast-audit", now);
         let mut bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
-        // Store the audit log marker with the bucket, so that gateways without this configuration
-        // protect it too.
+        // Record in the bucket's settings that it holds the audit log, so that gateways without
+        // this configuration protect it too.
         if !bucket.access.holds_audit_log {
             let (name, value) = (self.bucket.as_str(), Some("true".to_owned()));
             let metadata = self.gateway.metadata();
@@ -217,8 +217,8 @@ impl BucketTarget {
             bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
         }
         // Disable lifecycle rules whose author may not change the audit log. Check before each
-        // batch, because a request that was authorized before the marker was set may save its rules
-        // afterwards.
+        // batch, because a request that was authorized before the setting above was stored may save
+        // its rules afterwards.
         self.gateway.guard_audit_lifecycle(&bucket.bucket).await?;
         request.bucket = Some(bucket);
         let body = stream::iter([Ok(lines)]);

@@ -1,7 +1,7 @@
-//! Calls for features that Holdfast does not have.
+//! Responds to IAM calls for features that Holdfast does not have.
 //!
-//! Terraform lists a user's other credentials before it destroys the user, so those lists are empty
-//! instead of refused.
+//! Terraform lists a user's other credentials (such as SSH keys and MFA devices) before it destroys
+//! the user. Those calls therefore return an empty list instead of an error.
 
 use holdfast_iam::IamError;
 use holdfast_iam::{Session, names};

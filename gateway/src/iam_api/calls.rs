@@ -1,4 +1,4 @@
-//! Maps each action and its parameters to a call of the service, and the result to XML.
+//! Maps each IAM action and its parameters to a call of the IAM service, and the result to XML.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;

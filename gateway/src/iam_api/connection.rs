@@ -11,8 +11,8 @@ use http::request::Parts;
 
 use crate::audit::Trail;
 
-/// Describes a request's connection. The address and scheme are those that the server determined,
-/// which follows only trusted proxies.
+/// Describes a request's connection. The address and scheme come from the HTTP server, which
+/// accepts forwarding headers only from trusted proxies.
 pub fn connection_of(head: &Parts) -> Connection {
     let text =
         |name| Some(String::from_utf8_lossy(head.headers.get(name)?.as_bytes()).into_owned());

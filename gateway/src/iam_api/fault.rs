@@ -1,4 +1,4 @@
-//! Maps failures to the error codes of the Query API.
+//! Maps failures to the error codes of AWS's Query API, the protocol of IAM and STS.
 
 use holdfast_iam::IamError;
 use holdfast_metadata::MAY_HAVE_TAKEN_EFFECT;

@@ -1,4 +1,5 @@
-//! The parameters of a Query API request: a URL-encoded form, with lists as `Name.member.N`.
+//! The parameters of a request in AWS's Query API, the protocol of IAM and STS. They are a
+//! URL-encoded form, with lists as `Name.member.N`.
 //!
 //! A repeated name is refused, so that no two readers can disagree about its value.
 
@@ -7,7 +8,8 @@ use std::collections::BTreeMap;
 use holdfast_iam::{IamError, Result};
 use percent_encoding::percent_decode;
 
-/// Maximum number of parameters in a request. Fifty tags take 100, and no call takes many more.
+/// Maximum number of parameters in a request. Fifty tags need 100 parameters, and no call needs
+/// many more.
 const MAX_PARAMETERS: usize = 256;
 
 /// The decoded parameters of one request.

@@ -75,7 +75,7 @@ impl BodyHasher {
             ChecksumClaim::None => (Claimed::Default, None),
             ChecksumClaim::Algorithm(_) => (Claimed::ByClient, None),
             ChecksumClaim::Value(expected) => (Claimed::ByClient, Some(expected)),
-            // A trailer without the value has already been rejected.
+            // A trailer that lacks the announced checksum has already been rejected.
             ChecksumClaim::Trailer(_) => (Claimed::ByClient, in_trailer),
         };
         if expected.is_some_and(|expected| expected != checksum) {

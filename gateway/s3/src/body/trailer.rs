@@ -11,7 +11,7 @@ use crate::sigv4::ChunkSigner;
 /// Maximum size of a trailer. The largest real one has about 200 bytes.
 pub(super) const MAX_TAIL_BYTES: usize = 4 << 10;
 
-/// The lines after the last chunk.
+/// The parsed trailer: the lines after the last chunk.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tail {
     /// Lower-case names and trimmed values.

@@ -1,5 +1,5 @@
-//! Holdfast's own headers, which begin with `x-holdfast-`. An unknown one may request a guarantee
-//! that the client relies on, so it is rejected and not ignored.
+//! Holdfast's own headers, which begin with `x-holdfast-`. An unknown header with that prefix is
+//! rejected, because it may request a guarantee that the client relies on.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -64,8 +64,8 @@ fn parsed<T: FromStr<Err: Display>>(
     })
 }
 
-/// The other regions that must have a write's data before it is acknowledged, in addition to the
-/// policy's requirement.
+/// The other regions that must have a write's data before the write is acknowledged, in addition to
+/// the regions that the storage policy requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RequestedCommitMode {
     /// Only the regions that the policy requires.

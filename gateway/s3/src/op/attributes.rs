@@ -59,8 +59,8 @@ impl UserMetadata {
         Ok(metadata)
     }
 
-    /// Creates the metadata of an existing object, from this or another store. The size limit
-    /// applies only to uploads.
+    /// Creates the metadata of an existing object, from this or another S3 service. Skips the size
+    /// limit, which applies only to uploads.
     pub fn unchecked(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut joined: Vec<(String, String)> = Vec::new();
         for (name, value) in pairs {

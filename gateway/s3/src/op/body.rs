@@ -96,7 +96,7 @@ impl DigestSlot {
 pub struct BodyClaims {
     /// Content-MD5.
     pub md5: Option<[u8; 16]>,
-    /// The flexible checksum.
+    /// The `x-amz-checksum-*` declaration, which AWS calls a flexible checksum.
     pub checksum: ChecksumClaim,
 }
 

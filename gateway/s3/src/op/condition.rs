@@ -113,8 +113,8 @@ impl ReadConditions {
         }
     }
 
-    /// Returns the conditions without an If-Modified-Since that lies in the future, which AWS
-    /// ignores.
+    /// Returns the conditions as they apply at `now`. An If-Modified-Since in the future is
+    /// removed, because AWS ignores it.
     #[must_use]
     pub fn at(&self, now: Timestamp) -> Self {
         Self {

@@ -107,9 +107,9 @@ pub enum ChecksumMode {
 /// The `response-content-type` and similar parameters, which override response headers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResponseOverrides {
-    /// Whether the holder of a presigned URL may have chosen the content type, which Signature
-    /// Version 2 can allow (see `sigv2::may_have_forged_type`). The response must then not run
-    /// scripts.
+    /// Whether the response must stop the browser from running scripts. Set if the holder of a
+    /// presigned URL may have chosen the content type, which Signature Version 2 can allow (see
+    /// `sigv2::may_have_forged_type`).
     pub forbids_scripts: bool,
     /// Content-Type.
     pub content_type: Option<String>,
@@ -171,8 +171,8 @@ pub enum ReplicationStatus {
     Pending,
     /// All destinations have the object.
     Completed,
-    /// Some of the data was lost with a region, or replication to another bucket has set the object
-    /// aside because it could not be sent.
+    /// Some of the data was lost with a region, or replication to another bucket could not send the
+    /// object and has stopped retrying.
     Failed,
     /// The object is a replica, written by replication from another bucket.
     Replica,

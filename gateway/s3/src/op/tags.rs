@@ -60,8 +60,8 @@ impl TagSet {
         Ok(Self(tags))
     }
 
-    /// Creates the tags of an existing object, from this or another store. The limits apply only to
-    /// clients' requests.
+    /// Creates the tags of an existing object, from this or another S3 service. Skips the limits,
+    /// which apply only to clients' requests.
     pub fn unchecked(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         Self(pairs.into_iter().collect())
     }

@@ -61,7 +61,8 @@ fn base_query(entry: &'static Entry) -> Vec<(&'static str, &'static str)> {
         .map(|word| (*word, value(*word)))
         .collect();
     if ["ListMultipartUploads", "ListObjectVersions"].contains(&entry.name) {
-        // The second marker is ignored without this one.
+        // These listings ignore `upload-id-marker` or reject `version-id-marker` without a key
+        // marker.
         query.push(("key-marker", "k"));
     }
     query

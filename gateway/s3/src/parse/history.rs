@@ -1,5 +1,6 @@
-//! Parses requests for a bucket's history window. A point or a length is the value of the query
-//! parameter that selects the operation.
+//! Parses the requests that list and restore a bucket's history (its deleted and overwritten
+//! objects). The query parameter that selects the operation also carries a value: the past state to
+//! restore, or the length of the history window.
 
 use holdfast_model::history::point::Point;
 
@@ -16,7 +17,7 @@ const MAX_PATH_LEN: usize = 1024;
 
 impl FromRequest for HistoryInput {
     fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
-        // Ignoring it would restore the whole bucket.
+        // Reject `prefix`, because ignoring it would restore the whole bucket.
         if let Some(prefix) = request.parameter("prefix")? {
             return Err(S3Error::invalid_argument(
                 "Name a file or a folder with `path`.",

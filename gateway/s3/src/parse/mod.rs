@@ -208,7 +208,7 @@ pub fn post_object(
     object::of_form(bucket, key, fields)
 }
 
-/// Parses the metadata and the lock from another store's response to a GET or HEAD.
+/// Parses an object's attributes and lock from another S3 service's response to a GET or HEAD.
 pub fn described_object(
     headers: &Headers,
 ) -> Result<(op::ObjectAttributes, op::ObjectLock), S3Error> {

@@ -32,7 +32,7 @@ fn check_document(document: &[u8]) -> Result<(), S3Error> {
     root.take_parsed("Days", "a whole number", |text| {
         text.trim().parse::<u32>().ok()
     })?;
-    // Some clients send these empty.
+    // Accept these elements with any content, because some clients send them empty.
     for name in ["GlacierJobParameters", "Tier", "Type", "Description"] {
         root.take(name)?;
     }

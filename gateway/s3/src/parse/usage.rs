@@ -1,4 +1,5 @@
-//! Parses requests for usage. The store validates a report's days, because that needs its clock.
+//! Parses GetUsage and GetFolderUsage. A report's date range is validated later, because the parser
+//! has no clock.
 
 use super::{FromRequest, Request};
 use crate::error::S3Error;

@@ -170,8 +170,8 @@ impl Form {
     pub fn headers(&self) -> Result<HeaderMap, S3Error> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.fields {
-            // Such a field may request a guarantee that the page relies on, so it must not be
-            // ignored.
+            // Such a field may request a guarantee that the uploading web page relies on, so it
+            // must not be ignored.
             if name.starts_with("x-holdfast-") {
                 return Err(S3Error::header_not_implemented(name, value));
             }

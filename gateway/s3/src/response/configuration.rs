@@ -1,4 +1,5 @@
-//! Responses about access control, and about configurations that Holdfast does not have.
+//! Responses about access control, warning headers, and fixed responses for bucket configurations
+//! that Holdfast does not support.
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};

@@ -1,10 +1,10 @@
 //! Determines a request's operation from an allow-list. There is no fallback operation.
 //!
-//! The sub-resource names (*words*) in the query must be exactly those of one table entry. For
-//! example, `DELETE /b?acl` is not treated as DeleteBucket with an extra parameter. It would be
-//! DeleteBucketAcl, which S3 does not have, so it gets 501. An unknown name also gets 501 if it
-//! could be a future AWS operation. That applies to all writes, and to reads if the name has no
-//! value. `names.rs` lists the exceptions.
+//! The sub-resource names in the query (an entry's `words`) must be exactly those of one table
+//! entry. For example, `DELETE /b?acl` is not treated as DeleteBucket with an extra parameter. It
+//! would be DeleteBucketAcl, which S3 does not have, so it gets 501. An unknown parameter also gets
+//! 501 if it could select a future AWS operation. That is any unknown parameter of a write, and an
+//! unknown parameter of a read that has no value. `names.rs` lists the exceptions.
 //!
 //! Routing uses only the method, the path, the query and the presence of `x-amz-copy-source`. It
 //! must be cheap, because it runs before the signature is verified.

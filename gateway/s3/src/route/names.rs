@@ -41,8 +41,8 @@ const REPEATED_BY_VERSION_2: [&str; 2] = ["content-md5", "content-type"];
 /// The parameters of a request that is signed by Signature Version 2.
 const VERSION_2_PARAMETERS: [&str; 3] = ["awsaccesskeyid", "expires", "signature"];
 
-/// Prefixes of conditions and of Holdfast's options, which are never an application's own
-/// parameters.
+/// Prefixes of conditional headers and of Holdfast's options. A parameter with such a prefix is
+/// never treated as an application's own.
 const RESERVED_PREFIXES: [&str; 2] = ["if-", "x-holdfast-"];
 
 /// Returns the first parameter that may request something unsupported, and so must not be ignored.
@@ -59,7 +59,8 @@ pub(super) fn unsupported_parameter<'q>(
     let is_version_4_link = query.has("X-Amz-Signature") && !is_version_2;
     let understood = |name: &str, value: &str| {
         let lower = name.to_ascii_lowercase();
-        // If this were ignored, the client would mistake the current state for a past one.
+        // `x-holdfast-as-of` works only as a header. If it were ignored here, the client would
+        // mistake the bucket's current state for the past state that it requested.
         if lower == header::AS_OF.as_str() {
             return false;
         }
@@ -77,9 +78,9 @@ pub(super) fn unsupported_parameter<'q>(
             // value.
             || (is_read && !value.is_empty())
             // A read of an object may also have a cache buster without a value, such as
-            // `icons.woff2?5f2c9be0` or `font.eot?iefix`. It can't be an unknown operation if it
-            // has a digit, because no operation's name has one. Nor can it if the request is
-            // unsigned, because SDKs sign their requests.
+            // `icons.woff2?5f2c9be0` or `font.eot?iefix`. A name with a digit can't select an
+            // unknown operation, because no sub-resource name has a digit. An unsigned request
+            // can't be an unknown operation either, because SDKs sign their requests.
             || (is_read && level == Level::Object && (name.is_empty() || name.bytes().any(|b| b.is_ascii_digit()) || !is_signed(head)))
             || (matches!(name, "region" | "expires-seconds") && (query.has("x-holdfast-pin") || query.has("x-holdfast-pin-delete")))
             || (matches!(name, "path" | "keep-new") && (query.has("x-holdfast-restore") || query.has("x-holdfast-restore-cancel")))

@@ -16,7 +16,7 @@ use crate::name::BucketName;
 use crate::op::OperationKind;
 
 impl OperationKind {
-    /// Returns whether the operation honours [`BucketName::point`].
+    /// Returns whether the operation reads the past state that [`BucketName::point`] selects.
     const fn can_read_past(self) -> bool {
         matches!(
             self,
@@ -50,8 +50,8 @@ impl OperationKind {
 }
 
 impl Route {
-    /// Applies `x-holdfast-as-of` to the target, and refuses an operation that can't run on a past state. It queries
-    /// nothing, so it can run before authentication.
+    /// Applies `x-holdfast-as-of` to the target, and refuses an operation that can't run on a past
+    /// state. This reads no stored data, so it can run before authentication.
     pub fn resolve_past(&mut self, headers: &HeaderMap) -> Result<(), S3Error> {
         let mut values = headers.get_all(AS_OF).iter();
         let Some(value) = values.next() else {

@@ -2,8 +2,8 @@
 //! and as the source of the compatibility table.
 //!
 //! A request selects an operation by its method, its level (service, bucket or object) and the
-//! complete set of sub-resource names (*words*) in its query. `docs/s3-compat.md` has a row for
-//! each entry here, and a test compares the two.
+//! complete set of sub-resource names in its query, such as `acl` or `uploads`. `docs/s3-compat.md`
+//! has a row for each entry here, and a test compares the two.
 
 use Level::{Bucket, Object, Service};
 use Verb::{Delete, Get, Head, Post, Put};
@@ -52,7 +52,8 @@ pub struct Entry {
     /// Whether the operation requires `x-amz-copy-source`. For a PUT of an object, `false` requires
     /// its absence.
     pub copies: bool,
-    /// The implementation, if `operations.rs` lists one. Otherwise the request gets 501.
+    /// The operation's kind if it is implemented, which means listed in `operations.rs`. Otherwise
+    /// the request gets 501.
     pub built: Option<OperationKind>,
 }
 
@@ -381,15 +382,15 @@ pub const OPERATIONS: &[Entry] = &[
         &["metadataJournalTable"],
     ),
     entry("UpdateObjectEncryption", Put, Object, &["encryption"]),
-    // Holdfast's extensions. AbortGroup is a POST and not a DELETE. Another S3 server would ignore
-    // the unknown sub-resource, and run a DELETE as DeleteBucket.
+    // Holdfast's extensions. AbortGroup is a POST and not a DELETE, because another S3 server would
+    // ignore the unknown sub-resource and run a DELETE as DeleteBucket.
     entry("CreateGroup", Post, Bucket, &["x-holdfast-group"]),
     entry("GetGroup", Get, Bucket, &["x-holdfast-group"]),
     entry("CommitGroup", Post, Bucket, &["x-holdfast-group-commit"]),
     entry("AbortGroup", Post, Bucket, &["x-holdfast-group-abort"]),
     entry("GetObjects", Post, Bucket, &["x-holdfast-get-objects"]),
-    // These are not PUT or DELETE either, which such a server would run as CreateBucket and
-    // DeleteBucket.
+    // The writes below are POSTs for the same reason: another S3 server would run a PUT as
+    // CreateBucket and a DELETE as DeleteBucket.
     entry("CreateSnapshot", Post, Bucket, &["x-holdfast-snapshot"]),
     entry("ListSnapshots", Get, Bucket, &["x-holdfast-snapshots"]),
     entry(

@@ -20,7 +20,7 @@ use crate::sigv4::AuthError;
 
 /// The parts of a request that its signature must cover.
 pub(super) struct SignedRequest<'r> {
-    /// The lines before the resource.
+    /// The lines of the string to sign that precede the path: the method, headers and date.
     lines: Vec<u8>,
     /// The equivalent spellings of the path, which begins with the bucket.
     paths: Vec<String>,
@@ -176,14 +176,15 @@ fn parameters(query: &Query) -> Result<Vec<Parameter<'_>>, AuthError> {
         return Err(malformed("The query has too many subresources."));
     }
     parameters.sort_by_key(|parameter| parameter.name);
-    // Values are signed unescaped, so `a=1%26versionId=2` and `a=1&versionId=2` have one signature.
-    // The holder of a URL could therefore join two parameters into one, or split a file name that
-    // contains an `&` into two parameters. Refuse a value that shows either: one that contains a
-    // signed parameter, or one that ends inside quotes and is followed by another parameter.
+    // Values are signed unescaped, so `a=1%26versionId=2` and `a=1&versionId=2` have the same
+    // signature. The holder of a URL could therefore join two parameters into one, or split a file
+    // name that contains an `&` into two parameters. A value that contains a signed parameter may
+    // have been joined. A value that ends inside quotes and is followed by another parameter may
+    // have been split. Refuse both.
     let joined = parameters.iter().find(|it| hides_parameter(it.value));
     let mut followed = parameters.iter().rev().skip(1);
-    // If an unquoted file name was split, nothing shows it. So refuse such a name in a URL that
-    // also has `versionId`, which could have been split off it to read another version.
+    // The split of an unquoted file name can't be detected. So refuse an unquoted name in a URL
+    // that also has `versionId`, which could have been split off the name to read another version.
     let has_version = parameters
         .iter()
         .any(|it| it.name.eq_ignore_ascii_case("versionId"));
@@ -258,5 +259,6 @@ const OTHER_PARAMETERS: [&str; 7] = [
     "versionId",
 ];
 
-/// Bounds the work of `unsigned_parameter`. No operation has more than eight.
+/// Maximum number of signed parameters, which bounds the work of `unsigned_parameter`. No operation
+/// has more than eight.
 const MAX_PARAMETERS: usize = 12;

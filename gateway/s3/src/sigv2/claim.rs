@@ -1,5 +1,5 @@
-//! Parses the access key, signature and time of a request with Signature Version 2. They are a
-//! *claim* until the signature is verified.
+//! Parses the access key, signature and time of a request with Signature Version 2. `Claim` holds
+//! these values before the signature is verified.
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, DATE};

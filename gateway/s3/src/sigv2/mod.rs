@@ -36,8 +36,8 @@ pub enum Version2 {
     /// No requests.
     Refused,
     /// Presigned URLs that read one object, and forms. boto3 signs these with Version 2 by default.
-    /// Its other URLs would lose restrictions that this version does not sign: a listing's prefix,
-    /// or an upload's size and conditions.
+    /// Other presigned URLs are refused, because Version 2 does not sign their restrictions: a
+    /// listing's prefix, or an upload's size and conditions.
     DownloadsAndForms,
     /// All requests.
     Accepted,

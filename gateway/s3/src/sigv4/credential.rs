@@ -26,7 +26,7 @@ impl SecretKey {
         Self(secret.into())
     }
 
-    /// See [`share_secret`].
+    /// Derives the secret that signs the share link `id`. See [`share_secret`].
     #[must_use]
     pub fn for_share(&self, id: &str) -> Self {
         Self(share_secret(&self.0, id))

@@ -1,4 +1,5 @@
-//! Headers that proxies and CDNs drop, rewrite or add between the signer and the store.
+//! Handles signed headers that proxies and CDNs drop, rewrite or add between the client and this
+//! server.
 //!
 //! Such a change breaks the signature. So a signature is also accepted if it matches the headers as
 //! the client may have sent them. That is safe because none of these headers changes what a request
@@ -32,7 +33,7 @@ pub(super) fn header_variants(received: &HeaderMap, signed: &[String]) -> Vec<He
     }
     let mut variants = vec![received.clone(), restored, capitalized];
     variants.dedup();
-    // AWS's SDK for Go signs this value, and CDNs replace it with their own.
+    // AWS's SDK for Go signs `Accept-Encoding: identity`, and CDNs replace the value.
     if is_signed(&ACCEPT_ENCODING) {
         let identity = HeaderValue::from_static("identity");
         add_variants(&mut variants, &ACCEPT_ENCODING, &[identity]);

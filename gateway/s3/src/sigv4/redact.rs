@@ -7,8 +7,9 @@ use crate::head::is_hoisted;
 
 const HIDDEN: &str = "(hidden)";
 
-/// Redacts a canonical request of Version 4. Its lines are the method, the path, the query, one for
-/// each header, and three without a colon.
+/// Redacts a canonical request of Version 4. Its lines are the method, the path, the query and one
+/// `name:value` line for each header. The last three lines have no colon, so they are left
+/// unchanged.
 pub(super) fn canonical_request(text: &[u8]) -> String {
     map_lines(text, |index, line| match index {
         0 | 1 => line.to_owned(),

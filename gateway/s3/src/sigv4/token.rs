@@ -8,7 +8,8 @@ use super::credential::Credential;
 use super::error::AuthError;
 use crate::header::SECURITY_TOKEN;
 
-/// The metadata's clock, by which sessions expire, may be this far ahead of the verifier's.
+/// How far the metadata store's clock, which decides when sessions expire, may be ahead of this
+/// process's clock.
 const CLOCK_MARGIN_MS: u64 = 2000;
 
 /// Returns the session token in a request's headers or query. Several different tokens are treated

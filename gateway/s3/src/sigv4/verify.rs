@@ -55,7 +55,8 @@ pub struct Authenticated {
     pub payload: PayloadMode,
 }
 
-/// A request extension: the whole body of a request that does not declare its hash.
+/// The whole body of a request that does not declare its hash. The caller passes it in the
+/// request's `http::Extensions`.
 #[derive(Debug, Clone)]
 pub struct BufferedBody(pub Bytes);
 

@@ -1,9 +1,14 @@
 //! Static websites: maps a request path to an object or a redirect.
 //!
 //! This module knows nothing about storage or permissions. It reads through [`Objects`], which the
-//! pipeline implements with anonymous, authorized requests. The order of the steps is AWS's:
-//! routing rules without an error condition, the object, a folder's redirect, rules for the error,
-//! and the error document.
+//! gateway implements with anonymous requests that pass the usual authorization. As at AWS, the
+//! first of these steps that applies gives the response:
+//!
+//! 1. A routing rule without an error condition.
+//! 2. The object.
+//! 3. A redirect from `/folder` to `/folder/`.
+//! 4. A routing rule for the error's status.
+//! 5. The error document.
 
 mod page;
 mod redirect;

@@ -2,8 +2,8 @@
 //!
 //! A document is parsed into a small tree, from which the caller takes the elements that it knows.
 //! Anything left over causes `MalformedXML`, as at AWS. The depth and the number of elements are
-//! limited here, and the size in bytes is limited earlier. DTDs and entities other than XML's five
-//! are rejected, so nothing can expand.
+//! limited here. The size in bytes is limited when the body is read. DTDs and entities other than
+//! XML's five predefined ones are rejected, which prevents entity expansion attacks.
 //!
 //! Namespaces are ignored, because AWS accepts documents with and without them. S3 has no settings
 //! in attributes, so an attribute that may be meant as a setting is rejected. Otherwise
@@ -295,7 +295,7 @@ fn check_attributes(start: &BytesStart<'_>) -> Result<(), SyntaxError> {
         let name = attribute.key.into_inner();
         let is_annotation = match name.split_once(':') {
             Some(("xmlns" | "xml", _)) => true,
-            // The prefix of XML Schema's attributes is the client's choice.
+            // XML Schema's attributes, such as `xsi:type`. The client may use any namespace prefix.
             Some((_, local)) => {
                 ["type", "nil", "schemaLocation", "noNamespaceSchemaLocation"].contains(&local)
             }

@@ -1,11 +1,15 @@
 //! The document of a bucket's replication rules, in both of AWS's schemas: with `Prefix` (V1) or
 //! `Filter` (V2).
 //!
-//! All regions share one namespace, so deletes and metadata changes are visible everywhere. A rule
-//! for a region is therefore refused if it disables `DeleteMarkerReplication`, and its
-//! `ReplicaModifications` is ignored. A rule can also name another bucket, here or at a *link* (a
-//! registered external S3 service). The rules for one such bucket form a *route*. `Role`, `Account`
-//! and `Metrics` are stored but have no effect.
+//! A rule names either a region or another bucket:
+//!
+//! - All regions share one namespace, so deletes and metadata changes are visible everywhere. A
+//!   rule for a region is therefore refused if it disables `DeleteMarkerReplication`, and its
+//!   `ReplicaModifications` is ignored.
+//! - Another bucket is in this store or at a link (a registered external S3 service). The rules for
+//!   one destination bucket form a route (`RoutePlan`).
+//!
+//! `Role`, `Account` and `Metrics` are stored but have no effect.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +30,8 @@ use crate::parse::{BodyUse, FromRequest, Request};
 const MAX_RULES: usize = 1000;
 const MAX_ID_LEN: usize = 255;
 const MAX_PREFIX_LEN: usize = 1024;
-/// Maximum number of destination buckets. Each one costs a queue, and a row for every version that
-/// it has acknowledged.
+/// Maximum number of destination buckets. Each destination needs a queue, and a metadata row for
+/// every version that was replicated to it.
 const MAX_DESTINATIONS: usize = 32;
 
 impl FromRequest for PutBucketReplicationInput {

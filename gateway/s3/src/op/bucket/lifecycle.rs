@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{ErrorCode, S3Error};
 use crate::name::BucketName;
 
-/// All rules of a bucket, and the default size limit of their transitions.
+/// All lifecycle rules of a bucket, and the default minimum object size for their transitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleConfiguration {
     rules: Vec<LifecycleRule>,

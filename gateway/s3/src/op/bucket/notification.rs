@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::S3Error;
 use crate::name::BucketName;
 
-/// The AWS target type that a rule's target is written as. In Holdfast, all targets are webhooks.
+/// The type of target that a rule names in AWS's XML. In Holdfast, every target is a webhook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetKind {
@@ -109,7 +109,7 @@ fn is_account(text: &str) -> bool {
 pub struct NotificationRule {
     /// The rule's id. The store generates one if the client gives none.
     pub id: Option<String>,
-    /// The AWS target type that the rule is written as.
+    /// The type of target that the rule names in XML.
     pub kind: TargetKind,
     /// The target's ARN as the client wrote it.
     pub arn: String,

@@ -14,7 +14,8 @@ pub struct PutBucketReplicationInput {
     pub bucket: BucketName,
     /// The enabled rules that name a region, highest priority first.
     pub rules: Vec<ReplicationRule>,
-    /// The rules that name another bucket, including disabled ones, grouped by destination.
+    /// The rules that name another bucket, including disabled ones. Each route holds the rules for
+    /// one destination bucket.
     pub routes: Vec<RoutePlan>,
     /// The whole configuration.
     pub document: ReplicationDocument,

@@ -34,7 +34,7 @@ pub struct GroupInput {
 pub struct GroupOutput {
     /// The group.
     pub id: GroupId,
-    /// Whether the group's writes are published.
+    /// Whether the group is committed, which makes its writes visible.
     pub is_committed: bool,
     /// The group's writes, sorted by key.
     pub writes: Vec<GroupEntry>,

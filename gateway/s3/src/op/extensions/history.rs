@@ -1,5 +1,6 @@
-//! Inputs and outputs of the requests for a bucket's *history window*, which keeps deleted and
-//! overwritten files. Their responses are JSON.
+//! Inputs and outputs of the requests that list and restore a bucket's history. A bucket keeps
+//! deleted and overwritten files (objects) for a period, its history window. The responses are
+//! JSON.
 
 pub use holdfast_model::history::log::HistoryPage;
 use holdfast_model::history::point::Point;
@@ -7,7 +8,7 @@ pub use holdfast_model::history::restore::{Restore, RestorePreview};
 
 use crate::name::BucketName;
 
-/// ListHistory, and the requests for restores.
+/// ListHistory, PreviewRestore, StartRestore, GetRestore and CancelRestore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryInput {
     /// The bucket.
@@ -18,9 +19,10 @@ pub struct HistoryInput {
     pub by_folder: bool,
     /// Where the previous page ended.
     pub continuation: Option<String>,
-    /// The state to restore. With `None`, each deleted file gets its last object back.
+    /// The past state to restore: a snapshot or a time. With `None`, each deleted file is restored
+    /// to its last content.
     pub point: Option<Point>,
-    /// Whether a restore keeps the objects that did not exist at the point.
+    /// Whether a restore keeps the objects that did not exist at `point`.
     pub keep_new: bool,
 }
 
@@ -29,9 +31,9 @@ pub struct HistoryInput {
 pub struct HistoryWindowInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// The window's length. `None` switches it off.
+    /// The length of the history window. `None` disables the window.
     pub seconds: Option<u64>,
 }
 
-/// The bucket's newest restore, if it is within the path.
+/// The response to GetRestore: the bucket's newest restore, if it is within the requested path.
 pub type GetRestoreOutput = Option<Restore>;

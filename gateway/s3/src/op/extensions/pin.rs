@@ -11,9 +11,10 @@ pub struct PinInput {
     pub bucket: BucketName,
     /// See [`PinStatus::name`]. ListPins ignores it.
     pub name: String,
-    /// The pin's prefix. ListPins returns the pins whose prefix begins with it.
+    /// The pin's prefix. For ListPins, a filter: only pins whose prefix begins with this value are
+    /// listed.
     pub prefix: String,
-    /// `None` for the gateway's own region, or for all regions in ListPins.
+    /// The pin's region. `None` means the gateway's own region, or for ListPins all regions.
     pub region: Option<String>,
     /// How long the pin lasts.
     pub seconds: u64,

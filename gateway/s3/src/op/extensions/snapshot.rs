@@ -59,5 +59,6 @@ pub struct ListChangesInput {
     pub encoding: Encoding,
 }
 
-/// A page of changes. Their principals and addresses are not sent.
+/// The response to ListChanges: a page of changes. The response omits who made each change and from
+/// which IP address.
 pub type ListChangesOutput = FeedPage;

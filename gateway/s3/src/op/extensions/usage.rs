@@ -1,4 +1,5 @@
-//! GetUsage and GetFolderUsage.
+//! Inputs and outputs of GetUsage and GetFolderUsage, Holdfast's own operations that report the
+//! usage of an account and of a bucket's top-level folders.
 
 pub use holdfast_model::usage::{FolderPage, UsageParameters, UsageReport};
 
@@ -9,7 +10,7 @@ use crate::name::BucketName;
 pub struct FolderUsageInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// The previous page's `next`.
+    /// Where to continue: the field `next` of the previous page.
     pub after: Option<String>,
     /// Whether to list the objects in the folders, and sum their sizes.
     pub with_sizes: bool,
