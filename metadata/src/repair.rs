@@ -5,7 +5,8 @@
 //!
 //! This order of steps makes a repair safe against crashes, deletes and sweeps:
 //!
-//! 1. *Reserve* the target drive with a stray row, which commits before the first byte is written.
+//! 1. *Reserve* the target drive by recording the fragment as a stray (see below). That row commits
+//!    before the first byte is written.
 //! 2. Write the fragment.
 //! 3. *Settle*: one transaction puts the drive into the placement, if the placement is unchanged
 //!    since the repair read it.

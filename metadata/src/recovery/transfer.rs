@@ -63,7 +63,7 @@ pub struct Copied {
     pub rows: u64,
     /// The new epoch.
     pub epoch: u64,
-    /// The new path of the file that was in the new database's place, if there was one.
+    /// If a file already existed at the new database's path, the path to which it was moved.
     pub set_aside: Option<PathBuf>,
 }
 
@@ -104,8 +104,9 @@ pub enum TransferError {
     Io(#[from] io::Error),
 }
 
-/// A marker in `meta` for a copy that its store does not use yet. It identifies the store and the
-/// copied state as `CLUSTER EPOCH GROUP`.
+/// A row in `meta` that marks a copy which its store does not use yet. It identifies the store and
+/// the copied state as `CLUSTER EPOCH GROUP`, where `GROUP` is the number of the source's last
+/// group commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CopyMarker {
     cluster: ClusterId,
@@ -258,7 +259,7 @@ impl Transfer {
     }
 }
 
-/// Starts reading an image of `from`.
+/// Starts reading an image (a complete copy of the metadata) of `from`.
 async fn read(
     from: &Metadata,
     transfer: &Transfer,
@@ -312,7 +313,7 @@ async fn clear_older_copy(
 /// Identifies the metadata that a store left behind in a PostgreSQL database when it moved.
 #[derive(Debug, Clone)]
 pub struct Left<'a> {
-    /// A setting that only this store has with this value.
+    /// The name and value of a setting that identifies the store.
     pub setting: (&'a str, &'a str),
     /// The epoch of the store's current metadata.
     pub epoch: u64,

@@ -22,7 +22,8 @@ use crate::regions::{Outage, RegionState};
 use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 
-/// Replaces a bucket's rules, together with the document that they were read from.
+/// Replaces a bucket's replication rules, together with the S3 configuration document that they
+/// were parsed from.
 pub(crate) struct SetReplicationRules {
     pub(crate) document: SetBucketSetting,
     pub(crate) rules: Vec<ReplicationRule>,
@@ -44,8 +45,8 @@ impl Apply for SetReplicationRules {
         routes::replace(tx, &bucket, &self.routes, |it| !it.is_mirror()).await?;
         let before = std::mem::replace(&mut bucket.replication.rules, self.rules.clone());
         for rule in &mut bucket.replication.rules {
-            // Move the rule's start back a little. The next write may be dated by a process whose
-            // clock is slightly behind, and the rule must cover that write.
+            // Move the rule's start back a little. The next write may get its timestamp from a
+            // process whose clock is slightly behind, and the rule must cover that write.
             rule.from_ms = rule
                 .from_ms
                 .map(|ms| ms.saturating_sub(tx.max_clock_skew_ms()));

@@ -1,4 +1,4 @@
-//! Records the storage classes through which a bucket has sent objects to regions, as
+//! Records which storage classes have caused a bucket's objects to be copied to other regions, as
 //! `copied_class:POLICY` rows in `bucket_settings`.
 //!
 //! - The transaction that gives an object such a class adds the row. A backfill adds it for older

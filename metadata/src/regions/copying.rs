@@ -73,7 +73,7 @@ pub struct QueuedCopy {
     pub key: Vec<u8>,
     /// The checksum from its upload, if it is a whole object or part and not encrypted.
     pub checksum: Option<StoredChecksum>,
-    /// Its newest placement in each region that has one.
+    /// Its newest placement (layout and drives) in each region that has one.
     pub places: Vec<BlobLocation>,
 }
 

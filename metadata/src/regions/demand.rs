@@ -2,8 +2,9 @@
 //! budget.
 //!
 //! Gateways count reads in memory and send a [`ReadReport`] every [`REPORT_INTERVAL`]. The region's
-//! copy worker adds the reports up, drops the coldest copies, and queues new ones like any other
-//! copy. See ADR 21.
+//! copy worker adds the reports up, drops the least recently read copies, and queues new ones like
+//! any other copy. Unlike a copy on demand, a full copy is required by a policy and is never
+//! dropped. See ADR 21.
 
 mod commands;
 mod methods;
@@ -84,7 +85,8 @@ pub struct DemandUsage {
     /// Whether the policy also requires full copies in the region, and the scan of its existing
     /// objects has not finished. That scan may turn some of these cached copies into full copies.
     pub awaits_backfill: bool,
-    /// Whether some copies were kept only for a pin that has been released, and wait to be dropped.
+    /// Whether some copies wait to be dropped because the pin (an operator's request to keep a
+    /// prefix in the region) that kept them was released.
     pub has_released: bool,
 }
 
@@ -104,8 +106,8 @@ pub struct ColdCopy {
     pub len: u64,
     /// The last read that is recorded in the metadata.
     pub read_ms: u64,
-    /// Its undamaged full copies in regions that are not declared down. Empty while it is pending
-    /// or being promoted.
+    /// The blob's undamaged full copies in regions that are not declared down. Empty while this
+    /// copy is pending or is being promoted to a full copy.
     pub full_copies: Vec<BlobLocation>,
 }
 

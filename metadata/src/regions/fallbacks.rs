@@ -2,8 +2,9 @@
 //!
 //! In an unversioned bucket, an overwrite could otherwise lose both versions: the old one
 //! immediately, and the new one if its region fails. The old version therefore stays until each
-//! destination region has the new version or a complete later fallback. Creating, ending or
-//! dropping a fallback requires its key's lock.
+//! destination region has the new version or a complete later fallback. A fallback ends (is marked
+//! as unneeded) when its key is deleted. Creating, ending or dropping a fallback requires its key's
+//! lock.
 //!
 //! Before an operator gives up a failed region, they remove it from the policies. That may cancel
 //! all pending copies, just when the fallbacks are needed. A fallback therefore also stays for some
@@ -83,8 +84,8 @@ macro_rules! is_pending {
 /// that is unreadable in every region is skipped. It could never be copied, and would block the
 /// later fallbacks of its key.
 ///
-/// `CASE` fixes the evaluation order. `has_later_fallback!` reads all later fallbacks of the key, so it must
-/// run for only a few.
+/// `CASE` fixes the evaluation order. `has_later_fallback!` reads all later fallbacks of the key,
+/// so it must run for only a few rows.
 macro_rules! is_next_to_copy {
     ($region:literal) => {
         concat!(
@@ -267,7 +268,8 @@ pub(crate) async fn transfer_backlog_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<
     if mutant::active(Mutant::ForgetBacklogAge) {
         return Ok(());
     }
-    /// Whether the row `heir` has a pending copy to the region of `debt`.
+    /// Whether the row `heir` (a later version of the key) has a pending copy to the same region as
+    /// the row `debt` (the fallback's pending copies to one region).
     macro_rules! is_pending_too {
         () => {
             "EXISTS (SELECT 1 FROM slices \

@@ -77,8 +77,8 @@ macro_rules! is_readable {
     };
 }
 
-/// Whether a region has the blob `$blob`. `$which` selects the regions, as in `"= $1"` or
-/// `"<> $1"`.
+/// Whether a region has an intact full copy of the blob `$blob`. `$which` selects the regions, as
+/// in `"= $1"` or `"<> $1"`.
 macro_rules! is_held {
     ($blob:literal, $which:expr) => {
         concat!(
@@ -93,7 +93,8 @@ macro_rules! is_held {
     };
 }
 
-/// Whether a region has all bytes of the version or fallback `$owner`.
+/// Whether a region has all bytes of `$owner`, which is a version or a fallback (an overwritten
+/// version that is kept for a lagging region).
 macro_rules! is_complete {
     ($owner:literal, $region:literal) => {
         concat!(
@@ -106,8 +107,8 @@ macro_rules! is_complete {
     };
 }
 
-/// Whether each blob of the version or fallback `$owner` is in some region. `$which` is as in
-/// [`is_held!`].
+/// Whether each blob of the version or fallback `$owner` can be read in some region. `$which` is as
+/// in [`is_held!`].
 macro_rules! has_source {
     ($owner:literal $(, $which:literal)?) => {
         concat!(

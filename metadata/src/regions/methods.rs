@@ -98,8 +98,8 @@ impl Metadata {
         Ok(forgotten)
     }
 
-    /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not
-    /// reached its end since.
+    /// Whether giving up the region has begun ([`Self::mark_forgotten`]), and
+    /// [`Self::forget_region`] has not finished since.
     #[boxed]
     pub async fn is_partly_forgotten(&self, region: &Region) -> Result<bool> {
         Ok(self.forgetting_since_ms(region).await?.is_some())

@@ -7,7 +7,8 @@
 //! The destination region makes the copy in three steps:
 //!
 //! 1. *Begin* allocates an unused generation number for the attempt. It reserves each target drive
-//!    with a *stray* row, so that the fragments are deleted if the attempt fails.
+//!    with a row in `strays` (fragments that no placement lists), so that the fragments are deleted
+//!    if the attempt fails.
 //! 2. The copy worker writes the fragments.
 //! 3. *Settle* creates the placement (the record of the blob's drives in the region) and removes
 //!    the pending copy in one transaction.
@@ -45,7 +46,8 @@ pub struct KnownRegion {
     pub added_ms: u64,
 }
 
-/// An object version that depends on one region for some of its bytes.
+/// An object version that would be lost with one region, because only that region has some of its
+/// bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExposedVersion {
     /// The bucket's name.
@@ -192,7 +194,7 @@ pub struct Lags {
     pub as_of_ms: u64,
     /// The backlog per region and bucket. Empty backlogs are omitted.
     pub owed: Vec<Lag>,
-    /// The buckets and regions for which the missing older objects are not known yet.
+    /// The buckets and regions whose scan for missing older objects has not finished.
     pub unsearched: Vec<PendingBackfill>,
     /// The regions and buckets of `owed` that have a copy which is damaged beyond its parity.
     pub damaged: std::collections::BTreeSet<(Region, String)>,

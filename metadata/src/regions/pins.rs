@@ -34,11 +34,12 @@ use crate::sql::{Row, Tx, values};
 /// Maximum number of pins per bucket.
 const MAX_PINS: u64 = 100;
 
-/// The `read_ms` value of a pinned copy. It keeps the copy out of the search for cold copies.
+/// A sentinel `read_ms` (last read time) value for a pinned copy. It keeps the copy from being
+/// chosen for eviction.
 pub(crate) const PINNED_MS: u64 = i64::MAX as u64;
 
-/// The `read_ms` value of a copy whose last pin was released. Such a copy is dropped regardless of
-/// the budget.
+/// A sentinel `read_ms` value for a copy whose last pin was released. Such a copy is dropped
+/// regardless of the budget.
 pub const RELEASED_MS: u64 = 0;
 
 /// Whether a pin includes the blob `$blob` in the region `$region`.
@@ -71,12 +72,13 @@ pub struct PinKey {
 /// The JSON in the column `progress`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
-    /// Changes with each renewal, so that a step that was planned before the renewal is discarded.
+    /// A token that changes with each renewal, so that a step that was planned before the renewal
+    /// is discarded.
     walk: Uuid,
     state: PinState,
     /// The next key to list; `None` at the beginning and after the end.
     next_key: Option<Vec<u8>>,
-    /// The region has this blob of the pin and all earlier blobs.
+    /// A cursor over the pin's blobs, in id order. The region has this blob and all earlier ones.
     after: Option<BlobId>,
     objects: u64,
     bytes: u64,
@@ -192,7 +194,8 @@ pub async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
     Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)
 }
 
-/// The pins of one bucket or of all, in all regions. The transaction must see one snapshot.
+/// Returns the pins of one bucket or of all buckets, in all regions. Must run in a database
+/// snapshot.
 ///
 /// # Errors
 /// If the database fails.

@@ -422,8 +422,9 @@ static OWNER_SIZES: ListSql = ListSql::new(
     ),
 );
 
-/// The owners of up to `limit` slices in `blobs`. Object versions come with their size, also those
-/// in history. Parts of open uploads and fallbacks have `None`.
+/// Returns the owners of up to `limit` slices in `blobs`. An owner that is an object version comes
+/// with its size, even if only a snapshot keeps it. Parts of open uploads and fallbacks
+/// (overwritten versions kept for a lagging region) have `None`.
 #[query]
 pub async fn owner_sizes(
     tx: &mut Tx<'_>,

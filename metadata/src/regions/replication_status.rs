@@ -23,16 +23,16 @@ macro_rules! status_columns {
             "(SELECT detail FROM policies WHERE policies.name = NULLIF(LOWER(REPLACE(",
             $class,
             ", '_', '-')), 'standard')), ",
-            // The regions that have all its bytes. This reads every slice, so it is NULL for a read
-            // from the middle ($3) of an object with many parts. Otherwise a ranged download would
-            // be quadratic in the number of parts.
+            // The regions that have all its bytes. This reads every slice (reference to a blob), so
+            // it is NULL for a read from the middle ($3) of an object with many parts. Otherwise a
+            // ranged download would be quadratic in the number of parts.
             "CASE WHEN COALESCE($3, 0) <= 0 OR COALESCE(versions.parts, 0) <= 100 THEN \
              (SELECT string_agg(held.region, ' ') FROM slices AS opening \
              JOIN placements AS held ON held.blob_id = opening.blob_id \
              WHERE opening.owner = versions.uid AND opening.start = 0 AND ",
             $crate::regions::intact::is_complete!("versions.uid", "held.region"),
             ") END, ",
-            // Its atomic group.
+            // The atomic group of writes that it belongs to, if any.
             "(SELECT group_id FROM group_writes WHERE group_writes.uid = versions.uid LIMIT 1), ",
             // The policy of its bucket.
             "(SELECT detail FROM policies WHERE policies.name = buckets.policy)"

@@ -146,8 +146,8 @@ pub struct DebtAudit {
 pub struct BlobAudit {
     /// The blob.
     pub blob: BlobId,
-    /// `live`, `dead`, `condemned` or `aborted`. `None` if other rows refer to the blob, but its
-    /// own row is missing.
+    /// `live`, `dead`, `condemned` (an unknown id that no write may commit any more) or `aborted`.
+    /// `None` if other rows refer to the blob, but its own row is missing.
     pub state: Option<String>,
     /// The blob's length in bytes.
     pub len: u64,
@@ -305,7 +305,7 @@ pub struct PartAudit {
     pub slices: Span,
 }
 
-/// How much there is to audit.
+/// The amount of data to audit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AuditSize {
     /// Versions and markers.

@@ -134,7 +134,8 @@ impl Metadata {
         )
     }
 
-    /// The old copies on the drives of all regions. It reads about [`MAX_COUNTED_ROWS`] rows at most.
+    /// Counts the old copies on each drive of all regions. It reads about [`MAX_COUNTED_ROWS`] rows
+    /// at most.
     #[boxed]
     pub async fn old_copies(&self) -> Result<HashMap<DriveId, OldCopies>> {
         let numbered = run_query!(self.reader, strays::old_copies(MAX_COUNTED_ROWS))?;

@@ -68,8 +68,8 @@ fn sqlite_triggers(table: &str) -> [String; 3] {
     })
 }
 
-/// Deferred, so that the token's row is the last lock of a transaction and can't be part of a
-/// deadlock.
+/// Returns the statement that creates a table's trigger. The trigger is deferred, so that the
+/// token's row is the last lock of a transaction and can't be part of a deadlock.
 fn postgres_trigger(table: &str) -> String {
     format!(
         "CREATE CONSTRAINT TRIGGER replace_generation AFTER INSERT OR UPDATE OR DELETE ON {table} \

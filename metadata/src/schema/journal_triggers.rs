@@ -18,8 +18,8 @@ pub(crate) const WATCHED_COLUMNS: [(&str, &str); 2] = [
 ];
 
 /// Returns the statements that follow a schema step, to keep the journal complete. New tables get
-/// the triggers, and their rows are queued. A step that does more than add makes the journal start
-/// again with a copy of all tables.
+/// the triggers, and their rows are queued. A step that changes existing data or columns
+/// (`only_adds` is false) makes the journal start again with a copy of all tables.
 pub(super) fn after_step(version: u64, only_adds: bool) -> String {
     let mut tables = own_tables::as_of(version);
     tables.retain(|it| !DERIVED.contains(it) && *it != UNJOURNALLED_TABLE);

@@ -281,7 +281,8 @@ async fn begin_migration(connection: &mut sqlx::PgConnection) -> Result<(), Open
             true => checked_version(connection).await?,
             false => 0,
         };
-        // A stricter level would read the versions as they were before the wait for the lock.
+        // A stricter isolation level would read the schema version as it was before the wait for
+        // the lock.
         sqlx::raw_sql("BEGIN ISOLATION LEVEL READ COMMITTED")
             .execute(&mut *connection)
             .await?;
@@ -411,9 +412,9 @@ async fn prepare_sqlite_migration(
 }
 
 /// Prepares for a migration so that it can't harm running processes. It locks all other processes
-/// out, unless this is a rolling upgrade whose steps only add. Such steps lock a table only
-/// briefly. But all requests queue behind a step that waits for its lock, so that wait has a short
-/// timeout.
+/// out, unless this is a rolling upgrade whose steps only add tables and columns. Such steps lock a
+/// table only briefly. But all requests queue behind a step that waits for its lock, so that wait
+/// has a short timeout.
 async fn prepare_migration(
     connection: &mut sqlx::PgConnection,
     only_add: bool,
@@ -432,7 +433,8 @@ async fn prepare_migration(
     Ok(())
 }
 
-/// Whether processes of a cluster may still run, and all of them can work beside this release.
+/// Whether some processes of a cluster may still be running, and all of them are compatible with
+/// this release.
 async fn is_rolling_upgrade(connection: &mut sqlx::PgConnection) -> Result<bool, sqlx::Error> {
     let sql = "SELECT COALESCE(substring(detail FROM '\"version\":\"([^\"]*)'), '') FROM processes \
                WHERE seen_ms > date_part('epoch', now()) * 1000 - $1";

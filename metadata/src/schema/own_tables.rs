@@ -11,7 +11,7 @@ use super::STEPS;
 /// The row of `meta` that lists the tables, separated by spaces.
 pub(crate) const TABLES_ROW: &str = "tables";
 
-/// Tables that are rebuilt from the others or hold transient state. Images and journals omit them.
+/// Tables that are rebuilt from the others or hold transient state. Backups and journals omit them.
 pub(crate) const DERIVED: [&str; 9] = [
     "changed_blobs",
     "console_records",

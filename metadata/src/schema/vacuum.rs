@@ -19,8 +19,8 @@ const LARGE_OR_BUSY: &str = "blobs,changed_blobs,changes,debts,deleted_keys,dema
 const THRESHOLDS: &str =
     "autovacuum_vacuum_scale_factor=0.01,autovacuum_vacuum_insert_scale_factor=0.05";
 
-/// Sets the thresholds that an operator has not set. Returns false if a table was left out because
-/// it is being vacuumed.
+/// Sets the autovacuum thresholds that an operator has not set. Returns false if a table was
+/// skipped because it is being vacuumed.
 ///
 /// It blocks no request, and waits neither for a lock nor for a standby.
 pub(crate) async fn set_thresholds(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
@@ -125,7 +125,7 @@ mod tests {
             assert!(since_20.contains(table), "{table}");
         }
         assert!(!since_20.contains("versions") && !since_20.contains("pins"));
-        // The journal's triggers.
+        // Step 19 adds the journal's triggers to `versions`.
         assert!(changed_tables(18).contains("versions"));
         assert!(changed_tables(0).is_empty() && changed_tables(NEWEST).is_empty());
     }

@@ -275,10 +275,10 @@ pub(super) async fn drop_unneeded(
         is_recovery_cut!("cuts"),
         " ORDER BY cut LIMIT $4"
     );
-    // Each dropped cut schedules a check of the undo log up to the next cut. If history has a size
-    // limit, that check extends past cuts that only safe points need. It then also finds the
-    // versions that only a safe point needs from now on, which must stop counting towards the
-    // limit.
+    // Each dropped cut schedules a check of the undo log (the saved old states of keys) up to the
+    // next cut. If history has a size limit, that check extends past cuts that only safe points
+    // need. It then also finds the versions that only a safe point needs from now on, which must
+    // stop counting towards the limit.
     let has_limit = u64::from(history.settings.max_bytes.is_some());
     let rows = tx
         .fetch(

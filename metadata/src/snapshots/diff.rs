@@ -104,8 +104,8 @@ fn are_equivalent(a: &Version, b: &Version) -> bool {
     (&a.etag, a.size) == (&b.etag, b.size) && compared(a) == compared(b)
 }
 
-/// The keys below `prefix` that differ between two points, or between a point and the present.
-/// A page examines up to `limit` recorded changes, 1,000 at most.
+/// Returns the keys below `prefix` that differ between two past states (snapshots or times), or
+/// between one and the present. A page examines up to `limit` recorded changes, 1,000 at most.
 ///
 /// # Errors
 /// `NoSuchBucket`, `History`.
@@ -132,7 +132,7 @@ pub async fn diff(
     })
 }
 
-/// Up to `limit` earlier objects of a key that history holds, newest first.
+/// Returns up to `limit` earlier objects of a key from the bucket's history, newest first.
 #[query]
 pub async fn past_objects(
     tx: &mut Tx<'_>,

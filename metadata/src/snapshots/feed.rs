@@ -104,8 +104,8 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
     Ok(expired == ROWS_AT_ONCE)
 }
 
-/// Up to `limit` changes of a bucket after a cursor, or from the oldest that its feed has; 1,000 at
-/// most.
+/// Returns up to `limit` changes of a bucket, and 1,000 at most. They follow the cursor `after` or,
+/// without one, start at the feed's oldest change.
 ///
 /// # Errors
 /// `History`.

@@ -173,8 +173,9 @@ impl Apply for Inherit {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // These objects were read in an earlier transaction, but their data still exists if the
-        // bucket is still a fork. Its base's cut is kept until then, and with it the objects' data.
+        // These objects were read in an earlier transaction. Their data still exists if the bucket
+        // is still a fork, because the base's cut and its data are kept for as long as the fork
+        // inherits from it.
         let fork = buckets::commands::lock_by_id(tx, self.fork).await?;
         let Some(fork) = fork.filter(|it| it.mode.is_fork() && !self.objects.is_empty()) else {
             return Ok(());

@@ -155,7 +155,8 @@ impl HistoryRow {
         self.save(tx).await
     }
 
-    /// The mode under the history's own size limit. `quota_limit::required_mode` adds the quotas.
+    /// Returns the mode that follows from the history's own size limit.
+    /// `quota_limit::required_mode` also considers the quotas.
     pub(super) fn mode(&self) -> HistoryMode {
         match self.settings.max_bytes {
             Some(limit) if self.kept.bytes >= limit => HistoryMode::Full,
@@ -182,7 +183,8 @@ pub(super) async fn enable_history(tx: &mut Tx<'_>, name: &str) -> Result<(Bucke
     bucket.mode = bucket.set_mode(tx, |it| it.history = history).await?;
     // Schedule a review, which switches history off again if no cut is taken by then.
     let review_due_ms = tx.now_ms() + 60_000;
-    // Users keep points such as `cut.7`, so a new history continues the numbers of the previous one.
+    // Users may have saved a reference such as `cut.7`, so a new history continues the cut numbers
+    // of the previous one.
     tx.execute(
         "INSERT INTO histories (bucket_id, settings, last_cut, confirmed_cut, confirmed_ms, review_due_ms, \
          kept_versions, kept_bytes) SELECT $1, '{}', cut, cut, 0, $2, 0, 0 \
@@ -196,7 +198,7 @@ pub(super) async fn enable_history(tx: &mut Tx<'_>, name: &str) -> Result<(Bucke
     Ok((bucket, row.ok_or(MetadataError::SourceChanged)?))
 }
 
-/// Turns on the undo log for a bucket's writes.
+/// Turns on the undo log, in which a bucket's writes save the old state of each key.
 pub(crate) struct EnableHistory(pub(crate) String);
 
 #[boxed]
@@ -241,8 +243,8 @@ impl Apply for SetHistory {
             row.window_cut = Some(row.last_cut);
         }
         feed::follow_settings(tx, &row).await?;
-        // Otherwise the quotas decide, and the review applies them. A team must not be able to
-        // clear the flag by setting its window again.
+        // Without a size limit, the quotas decide whether the history is full, and the review sets
+        // that flag. A team must not be able to clear the flag by setting its window again.
         if had_size_limit || row.settings.max_bytes.is_some() {
             bucket.set_mode(tx, |it| it.history = row.mode()).await?;
         }

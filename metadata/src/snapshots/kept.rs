@@ -116,8 +116,8 @@ impl Apply for CheckKeptVersions {
         );
         static DELETE: ListSql = ListSql::new(UID, "DELETE FROM kept_versions WHERE uid {IN_LIST}");
         let history = HistoryRow::lock(tx, self.0).await?;
-        // The last column is the next value of `is_counted`: 0 for no total, 1 for history's, 2 for
-        // that of safe points.
+        // The last column is the next value of `is_counted`: 0 for no total, 1 for the total of the
+        // user's history, 2 for the total of safe points.
         let sql = concat!(
             "SELECT uid, size, is_counted, CAST(CASE WHEN (SELECT 1 FROM history WHERE history.uid = kept.uid LIMIT 1) \
              IS NULL THEN 0 WHEN (SELECT 1 FROM safe_points WHERE bucket_id = $1 LIMIT 1) IS NULL \
@@ -164,7 +164,8 @@ impl Apply for CheckKeptVersions {
 }
 
 impl CheckKeptVersions {
-    /// Hands the versions' slices to the release queue, and does its first step.
+    /// Adds the versions' slices to the release queue, from which they are deleted in batches, and
+    /// deletes the first batch.
     async fn release(&self, tx: &mut Tx<'_>, uids: &[Uuid]) -> Result<()> {
         if uids.is_empty() {
             return Ok(());

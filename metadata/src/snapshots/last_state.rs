@@ -29,7 +29,8 @@ struct LastState {
 }
 
 impl LastState {
-    /// Reads the columns `sequence` and `attributes`, from `at` on. A successor takes precedence.
+    /// Reads the columns `sequence` and `attributes`, starting at column `at`. If the attributes
+    /// have a `successor` member, returns that state instead.
     fn read(row: &Row, at: usize) -> Result<Self> {
         let members: Map<String, Value> = row.json(at + 1)?;
         if let Some(successor) = members

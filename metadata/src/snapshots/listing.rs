@@ -54,14 +54,14 @@ pub(crate) struct Listing {
     from: Option<Vec<u8>>,
     /// The number of rows in the next range.
     rows: usize,
-    /// Whether the listing has just met a folder, so that a skip scan should find the next entries.
+    /// Whether the last entry was a folder, so that a skip scan should find the next entries.
     uses_skip_scan: bool,
     cut: Option<u64>,
     /// Whether the page may end early.
     pub(crate) may_end_early: bool,
 }
 
-/// All keys that a cut has from `from` up to `until`.
+/// All keys from `from` up to `until` that have an object at a cut.
 #[derive(Debug, Clone)]
 pub(crate) struct SparseRange {
     cut: u64,

@@ -1,13 +1,15 @@
-//! Reads the history of a file, and the deleted files of a folder, from the rows of the undo log
-//! that are in the bucket's *window*.
+//! Reads the history of a file, and the deleted files of a folder, from the undo log (the table
+//! `history`). Only rows in the bucket's history window, the recent period whose states are kept,
+//! are read.
 //!
-//! A row has a key's object at a *cut*, a consistent state of the bucket, and the changes of the key
-//! until the next cut. An object that was replaced before any cut saw it has an event, but can't be
-//! restored unless it is still a version. [`last_deletions`] decides who deleted a key and which
-//! object comes back, for both a folder's list and its restore.
+//! A row has a key's object at a *cut*, a consistent state of the bucket, and the changes of the
+//! key until the next cut. An object that was both written and replaced between two cuts has an
+//! event, but can't be restored unless it still exists as a noncurrent version. [`last_deletions`]
+//! decides who deleted a key and which object comes back, for both a folder's list and its restore.
 //!
-//! A process of release 0.23.0 records no change, even in a row that has others. So the objects
-//! decide what happened: a write or deletion without a recorded change is listed without an author.
+//! A process of release 0.23.0 records no changes, so a row may lack some or all of them. What
+//! happened is therefore derived from the objects, and a write or deletion without a recorded
+//! change is listed without an author.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -88,9 +90,9 @@ pub(super) struct LogRow {
     /// The key's object at the cut.
     object: Option<Version>,
     first_change_ms: u64,
-    /// The oldest first.
+    /// The recorded changes, oldest first.
     changes: Vec<RecordedChange>,
-    /// Number of changes that the row counts but does not have.
+    /// Number of changes that the row counts but does not store.
     omitted: u64,
 }
 
@@ -113,9 +115,10 @@ impl LogRow {
         })
     }
 
-    /// Returns the recorded change that left the key without an object, given that it has none after
-    /// this row. A second delete marker, or the removal of one, deleted nothing. A deletion by
-    /// version id may uncover an older version, so a delete marker that follows it does count.
+    /// Returns the recorded change that left the key without an object, given that it has none
+    /// after this row. Adding a second delete marker, or removing one, does not count as that
+    /// change. A deletion by version id may uncover an older version, so a delete marker that
+    /// follows it does count.
     fn recorded_deletion(&self) -> Option<&RecordedChange> {
         use Action::{Changed, Deleted, MarkerDeleted, Written};
         let consecutive = if self.omitted > 0 { 1 } else { usize::MAX };
@@ -154,9 +157,9 @@ pub(super) struct Deletion {
     cut: Option<u64>,
 }
 
-/// Returns the last deletion from the view's cut up to `until` of each key, which must have no
-/// object at `until`. Its object is the version that its delete marker hid, or else the key's last
-/// object at a cut.
+/// Returns each key's last deletion between the view's cut and the cut `until`. The keys must have
+/// no object at `until`. A deletion's object is the version that its delete marker hid, or else the
+/// key's last object at a cut.
 pub(super) async fn last_deletions(
     tx: &mut Tx<'_>,
     view: &View,
@@ -167,7 +170,8 @@ pub(super) async fn last_deletions(
         (BTreeMap::new(), Vec::new(), Vec::new());
     for row in view.last_rows_that_had_objects(tx, keys, until).await? {
         let change = row.recorded_deletion();
-        // A row's only change hid the row's own object.
+        // If the row has only one change, that change hid the row's own object, so no lookup is
+        // needed.
         if row.changes.len() > 1 {
             markers.extend(change.and_then(|it| it.uid));
         }
@@ -259,8 +263,8 @@ async fn window_cut(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<u64> {
     Ok(history.and_then(|it| it.window_cut).unwrap_or(PRESENT))
 }
 
-/// The newest 1,000 entries of a key's history. `with_versions` adds the versions and delete markers
-/// of a versioned bucket, whatever their age.
+/// Returns the newest 1,000 entries of a key's history. `with_versions` adds the versions and
+/// delete markers of a versioned bucket, whatever their age.
 #[query(snapshot)]
 pub async fn key_history(
     tx: &mut Tx<'_>,
@@ -322,7 +326,7 @@ pub async fn key_history(
 
     let (mut entries, mut exists_after) = (Vec::new(), current.is_some());
     for row in rows {
-        // Among the versions, the delete marker shows an unrecorded deletion.
+        // With `with_versions`, the delete marker's entry already shows an unrecorded deletion.
         if !exists_after && !with_versions && row.recorded_deletion().is_none() {
             entries.push(entry(key, row.unrecorded_deletion()));
         }
@@ -352,9 +356,10 @@ pub async fn key_history(
     })
 }
 
-/// The deleted keys below `prefix` whose deletion is in the window, in key order. A page examines
-/// up to 1,000 names. With `by_folder`, a subfolder is one entry, if it has no object left. An
-/// entry's size is that of the object that a restore brings back, and `None` if none is kept.
+/// Returns the deleted keys below `prefix` whose deletion is in the window, in key order. A page
+/// examines up to 1,000 names. With `by_folder`, a subfolder is one entry, if it has no object
+/// left. An entry's size is that of the object that a restore brings back, and `None` if none is
+/// kept.
 #[query(snapshot)]
 pub async fn deleted_keys(
     tx: &mut Tx<'_>,

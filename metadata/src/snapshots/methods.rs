@@ -27,7 +27,7 @@ use crate::snapshots::{
 /// s.
 const WRITERS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most snapshots that one request deletes.
+/// Maximum number of snapshots that one request deletes.
 const MAX_DELETED: usize = 1000;
 
 impl Metadata {

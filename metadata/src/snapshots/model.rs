@@ -42,7 +42,7 @@ pub struct History {
     pub snapshots: u64,
     /// The versions that only history keeps. Lags by a few seconds.
     pub kept: KeptVersions,
-    /// Whether new objects are refused.
+    /// Whether the history has reached its size limit, so that new objects are refused.
     pub is_full: bool,
     /// Whether rows of deleted snapshots, or removed versions, wait for the worker.
     pub is_pruning: bool,
@@ -51,7 +51,7 @@ pub struct History {
 /// A snapshot to take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewSnapshot {
-    /// Up to [`Self::MAX_BUCKETS`] buckets, which are cut at one consistent point.
+    /// Up to [`Self::MAX_BUCKETS`] buckets, which are all captured at one consistent moment.
     pub buckets: Vec<String>,
     /// The snapshot's name in each bucket.
     pub name: SnapshotName,
@@ -86,7 +86,7 @@ pub struct DiffPage {
     pub next: Option<DiffCursor>,
 }
 
-/// A position in a diff: after a row of the undo log.
+/// A position in a diff. It follows a row of the undo log, the table of the keys' old states.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiffCursor {
     pub(super) cut: u64,
@@ -102,7 +102,7 @@ impl DiffCursor {
         }
     }
 
-    /// Parses what `Display` writes.
+    /// Parses the format that `Display` writes.
     ///
     /// # Errors
     /// `Invalid`.
@@ -130,18 +130,20 @@ impl fmt::Display for DiffCursor {
 pub struct RestoreRequest {
     /// The bucket.
     pub bucket: String,
-    /// The state to restore. With `None`, which needs a `requester`, each key that was deleted
-    /// within the window gets its last object back.
+    /// The state to restore. `None` requires a `requester`, and restores the last object of each
+    /// key that was deleted within the window.
     pub point: Option<Point>,
     /// Only keys with this prefix are restored.
     pub prefix: String,
     /// Whether to keep the objects that did not exist at that point.
     pub keep_new: bool,
-    /// Whether objects get the ACL and encryption of that time, even if they were restricted since.
+    /// Whether objects get the ACL and encryption that they had at `point`, even if they were
+    /// restricted since.
     pub old_access: bool,
     /// The requester, for the change log.
     pub origin: Origin,
-    /// Set for an S3 request. `prefix` is then a path, and each key needs the requester's rights.
+    /// Set for an S3 request. `prefix` is then one key or a folder, and the requester needs
+    /// permission for each key.
     pub requester: Option<Requester>,
 }
 

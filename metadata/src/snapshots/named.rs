@@ -202,7 +202,7 @@ pub async fn protect_snapshot(
     Ok(())
 }
 
-/// Up to `limit` snapshots with a `cut` below `before`, the newest first.
+/// Returns up to `limit` snapshots with a `cut` below `before`, newest first.
 #[query(snapshot)]
 pub async fn snapshots(
     tx: &mut Tx<'_>,

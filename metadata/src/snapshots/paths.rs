@@ -1,9 +1,9 @@
 //! The parts of a restore that differ if an S3 request started it.
 //!
-//! - It covers a *path*: one key, or a folder. It walks the undo log by key, so its cost does not
-//!   depend on the changes in the rest of the bucket.
-//! - It may name no point, and then gives each deleted key its last object back.
-//! - It has only its requester's rights, as they are when each key is restored.
+//! - It covers a *path*: one key, or a folder. It walks the undo log (the saved old states of keys)
+//!   by key, so its cost does not depend on the changes in the rest of the bucket.
+//! - It may name no past state. It then restores the last object of each deleted key.
+//! - It has only its requester's permissions, which are checked when each key is restored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +80,8 @@ pub(super) async fn count(
 }
 
 /// Like [`diff::written`], for up to `limit` changed keys of a path. With `only_deleted`, these are
-/// the keys without an object at `until`, each with its last object since the view's cut.
+/// the keys without an object in the state `until`, each with its last object since the state of
+/// `view`.
 pub(super) async fn written(
     tx: &mut Tx<'_>,
     view: &View,
@@ -89,7 +90,7 @@ pub(super) async fn written(
     from: &DiffCursor,
     limit: usize,
 ) -> Result<WrittenKeys> {
-    // Most keys of a folder may be unchanged, so read more than the page can have.
+    // Most keys of a folder may be unchanged, so read more keys than fit in the page.
     let (mut keys, mut next) = keys(tx, view.bucket(), path, from, MAX_PAGE.min(5 * limit)).await?;
     let mut after = view.with_cut(until).objects(tx, &keys).await?;
     let mut before = if only_deleted {

@@ -1,15 +1,18 @@
-//! The default size limit of history, which follows the byte quotas.
+//! The default size limit of a bucket's history (the data kept for snapshots and past states),
+//! which follows the byte quotas.
 //!
-//! History counts towards no quota, but a team can start it with S3 requests. So a bucket's history
-//! that has no size limit of its own may be as large as the bucket's byte quota. All such histories
-//! of an account together may be as large as the account's byte quota. Beyond either, the bucket
-//! refuses new objects. A size limit replaces both, and only an administrator can set one.
+//! History counts towards no quota, but a team can enable it with S3 requests. So a bucket's
+//! history that has no size limit of its own may be as large as the bucket's byte quota. All such
+//! histories of an account together may be as large as the account's byte quota. If either bound is
+//! exceeded, the bucket refuses new objects. An explicit size limit replaces both bounds, and only
+//! an administrator can set one.
 //!
 //! Only a bucket with a window, a snapshot or a fork refuses objects, because writes to any other
 //! bucket add no history. The audit log's bucket is exempt, as it is from quotas.
 //!
-//! Requests read only the bucket's flag. The history worker compares the flags with this rule at
-//! each step, so a command that changes a quota does not have to notify it.
+//! Requests read only the bucket's flag that says whether its history is full. The history worker
+//! compares the flags with this rule at each step, so a command that changes a quota does not have
+//! to notify the worker.
 
 use super::histories::HistoryRow;
 use crate::buckets::mode::HistoryMode;
@@ -30,7 +33,7 @@ macro_rules! has_no_size_limit {
 }
 pub(super) use has_no_size_limit;
 
-/// Whether the row `histories` of the row `buckets` is full because of a quota. May be NULL for no.
+/// Whether the row `histories` of the row `buckets` is full because of a quota. NULL also means no.
 /// The accounts' totals are summed at most once per statement, and only for an owner with a quota.
 macro_rules! exceeds_quota {
     () => {

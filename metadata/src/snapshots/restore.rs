@@ -2,15 +2,15 @@
 //! differences between the cut and the present as ordinary copies and deletes.
 //!
 //! The job first takes the *undo snapshot* of the present state. It then walks the differences
-//! between the restored cut and that snapshot, which never change. Each step writes some keys and
-//! the job's position in one transaction. A key that a client wrote after the undo snapshot is left
-//! unchanged.
+//! between the restored cut and that snapshot. It reads them from the undo log (the saved old
+//! states of keys), and they never change. Each step writes some keys and the job's position in one
+//! transaction. A key that a client wrote after the undo snapshot is left unchanged.
 //!
 //! The differences are walked twice. The first walk frees space: it deletes new objects, and
 //! restores those that get smaller. The second restores the others. An object that was moved to
 //! another key is therefore never counted twice against the bucket's quota.
 //!
-//! `paths.rs` has what differs for a restore that an S3 request started.
+//! A restore that an S3 request started differs in the ways that `paths.rs` describes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,13 +152,14 @@ impl Apply for RestoreRequest {
             );
             return Err(MetadataError::Conflict(message));
         }
-        // Only an administrator's undo snapshot may exceed the limit.
+        // Only an administrator's undo snapshot may exceed the limit on the number of snapshots.
         if self.requester.is_some() && history.window_cut.is_none() {
             named::check_count(tx, &bucket).await?;
         }
         let (undo, started_ms) = (cuts::insert(tx, &mut history).await?, tx.now_ms());
-        // The window keeps the state before the restore, and frees it in time. A snapshot would
-        // stay until someone deletes it, which the sender of an S3 request may not be allowed to.
+        // If the bucket has a history window (its recent states are kept for a set time), that
+        // keeps the state before the restore and frees it later. A snapshot would stay until
+        // someone deletes it, which the sender of an S3 request may not be allowed to do.
         let undo_snapshot = match self.requester.is_some() && history.window_cut.is_some() {
             true => Point::Cut(undo.number).to_string(),
             false => name_undo_cut(tx, undo).await?.into(),

@@ -166,7 +166,8 @@ pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
     let mut mode = required_mode(tx, &history).await?;
     if is_unused(tx, &history).await? {
         mode = HistoryMode::Off;
-        // Only the number of the last cut stays, for `enable_history`.
+        // Keep only the number of the last cut, so that `enable_history` can continue the
+        // numbering.
         if bucket.is_some() {
             let last_cut = history.last_cut.to_string();
             buckets::settings::store(tx, id, "last_cut", Some(&last_cut)).await?;

@@ -10,12 +10,12 @@
 //! being copied. The next point keeps its objects until all have arrived, even if clients delete
 //! them meanwhile. So the point advances even if every object is deleted before it is copied.
 //!
-//! - Rows change under their bucket's [`HistoryRow`], and exist only while the bucket's writes keep
-//!   the undo log.
+//! - Rows change under the lock of their bucket's [`HistoryRow`], and exist only while the bucket's
+//!   writes keep the undo log.
 //! - [`align`] adds and removes rows according to the policies, [`advance`] moves the points
 //!   forward, and [`recover`] uses them after a loss.
-//! - Points never block a command. A command that history would block calls [`drop_unless_user_history`] to drop
-//!   them.
+//! - Points never block a command. A command that history would block calls
+//!   [`drop_unless_user_history`] to drop them.
 //!
 //! While a region is offline, the database keeps up to two rows for each changed key.
 

@@ -54,8 +54,9 @@ pub(crate) async fn read_newest(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Afte
 /// already done so. The statement must run under the key's lock, and before those that change the
 /// `visible` version. Returns `None` if the bucket has no history.
 ///
-/// If the bucket has a window, the row also gets the `change`, even if the row exists already. It
-/// keeps about 1,000 characters of earlier changes, so that the row of a busy key stays small.
+/// If the bucket has a history window (its recent states are kept for a set time), the row also
+/// records `change`, even if the row exists already. The row keeps only about 1,000 characters of
+/// earlier changes, so that the row of a busy key stays small.
 pub(crate) fn record<'w>(
     target: &WriteTarget<'w>,
     visible: Option<&'w Uuid>,
@@ -111,8 +112,9 @@ macro_rules! history_columns {
 pub(super) use history_columns;
 
 /// Whether the key of a row of `history` had an object at the row's cut, or got one and changed
-/// again before the next cut. Removing a delete marker counts, because it may uncover a version.
-/// An author's name can't match, because JSON escapes its quotes.
+/// again before the next cut. Removing a delete marker counts as getting one, because it may
+/// uncover a version. The patterns can't match inside an author's name, because JSON escapes its
+/// quotes.
 macro_rules! had_object {
     () => {
         "(uid IS NOT NULL OR earlier_changes LIKE '%\"action\":\"written\"%' \

@@ -285,8 +285,8 @@ impl View {
         rows.iter().map(LogRow::read).collect()
     }
 
-    /// Returns the end of a range from `from` in which no table of any layer has more than `rows`
-    /// rows. The result is at most `end`.
+    /// Returns the end of a key range that starts at `from`, and in which no table of any layer has
+    /// more than `rows` rows. The result is at most `end`.
     pub(super) async fn bound(
         &self,
         tx: &mut Tx<'_>,

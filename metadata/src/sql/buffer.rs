@@ -196,8 +196,8 @@ impl BufferedWrite {
     }
 }
 
-/// Adds a check that a write's row count is between the last two `values`. For a set statement, the
-/// check applies to each member.
+/// Adds a check that a write's row count is between the last two `values`. If the write is merged
+/// from several commands, the check applies to each command's rows.
 fn write_check(
     sql: &mut String,
     number: usize,

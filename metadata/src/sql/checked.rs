@@ -2,7 +2,8 @@
 //! statement.
 //!
 //! A request's *context* is the caller with its policies, and the bucket with its settings. The
-//! *generation* is a token that every change of those replaces.
+//! *generation* is a token in the database that is replaced whenever any of that data changes. An
+//! `Assumption` is the cached context on which a request relies.
 //!
 //! A query is wrapped in an outer query that adds the generation to its rows. A message of several
 //! statements gets an extra statement at its end, after its locks. Any other statement is preceded

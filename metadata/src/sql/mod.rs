@@ -110,7 +110,8 @@ pub(crate) struct Tx<'c> {
     /// The quota that this transaction has reserved for its writes. `None` except for commands on
     /// PostgreSQL.
     pub(crate) reservations: Option<Arc<Reservations>>,
-    /// The targets that the names in the running command must resolve to.
+    /// The bucket and version that the request was authorized for. The names in the running command
+    /// must still resolve to them.
     pub(crate) pin: AuthorizedTarget,
     /// The region of this process.
     pub(crate) region: Region,
@@ -173,7 +174,7 @@ impl<'c> Tx<'c> {
         tx
     }
 
-    /// `None` unless the command runs in a [`set`].
+    /// Returns the command's handle if it runs in a [`set`] of commands that share one transaction.
     pub(crate) const fn member(&self) -> Option<set::Member<'c>> {
         match self.connection {
             Connection::Member(member) => Some(member),
@@ -221,7 +222,7 @@ impl<'c> Tx<'c> {
         }
     }
 
-    /// Returns the raw SQLite connection, for statements that must bypass the hook.
+    /// Returns the raw SQLite connection, for statements that must bypass the test hook.
     pub(crate) const fn sqlite(&mut self) -> Option<&mut Embedded> {
         match &mut self.connection {
             Connection::Sqlite(connection) => Some(connection),

@@ -14,7 +14,7 @@ use super::checked::Check;
 use super::{Statement, Value, set};
 use crate::objects::lock_key;
 
-/// The prepared statements. Only the types of their values matter.
+/// The prepared statements. Their values are placeholders, of which only the types matter.
 static STATEMENTS: LazyLock<Vec<Statement<'static>>> = LazyLock::new(|| {
     let frequent = lock_key::frequent_statements();
     let mut merged = Vec::from_iter(frequent.iter().filter_map(|it| {

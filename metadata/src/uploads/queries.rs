@@ -81,7 +81,8 @@ fn by_id<'v>(bucket: BucketId, key: &'v [u8], id: &'v Uuid) -> Statement<'v> {
     )
 }
 
-/// Parts of an open upload, after a part number. Empty once it is completed or aborted.
+/// Returns the parts of an open upload after a part number. Empty once the upload is completed or
+/// aborted.
 #[query]
 pub async fn parts(
     tx: &mut Tx<'_>,
@@ -183,7 +184,8 @@ impl Source for OpenUploads {
         limit: usize,
     ) -> Result<Vec<Upload>> {
         let (key, id): (&[u8], &[u8]) = match from {
-            // Atomic groups sort before all keys and are not listed.
+            // An atomic group of writes is stored as an upload with a key that sorts before all
+            // real keys. It is not listed.
             Position::From(key) | Position::Within(key, _) if key == GROUP_KEY => (&[0], &[]),
             Position::From(key) => (key, &[]),
             Position::Within(key, id) => (key, id.as_bytes()),

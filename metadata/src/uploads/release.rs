@@ -10,8 +10,9 @@
 //! `aborted` and `since_ms` 0, so it sorts first in the index on those columns. Once all its parts
 //! are removed, `since_ms` is set to the current time.
 //!
-//! A removed version or a replaced part may have too many rows for one transaction. The remaining
-//! rows are queued as the only part of an internal upload that no client sees.
+//! A removed version or a replaced part may have too many rows for one transaction. It is the
+//! *owner* of those rows. The remaining rows are queued as the only part of an internal upload that
+//! no client sees.
 //!
 //! **A deleted bucket** may have more open uploads than one transaction can end. The others stay
 //! open but unreachable, because a bucket's id is never reused. They are not forgotten: whenever a

@@ -1,12 +1,13 @@
 //! The day of the last read in each top-level folder.
 //!
-//! A bucket keeps the rows of the [`MAX_FOLDERS`] folders that were read last. A folder must never
-//! look colder than it is. So the row [`UNRECORDED`] has the last day of any read that was dropped,
-//! here or in a gateway, and an older day is reported only as an upper bound.
+//! A bucket keeps the rows of the [`MAX_FOLDERS`] folders that were read last. A folder's last read
+//! must never be reported as earlier than it was. So the row [`UNRECORDED`] has the last day of any
+//! read that was dropped, here or in a gateway. A folder whose own day is older reports that row's
+//! day, as an upper bound.
 //!
-//! A restore or a rollback of the database loses reads too. While the database awaits
-//! reconciliation, the time of that event is the bound. The confirmation deletes that time, and
-//! moves the bound into [`UNRECORDED`].
+//! A restore or a rollback of the database loses reads too. Until the operator has confirmed the
+//! reconciliation of the database with the drives, the time of the restore is the upper bound. The
+//! confirmation deletes that time, and moves the bound into [`UNRECORDED`].
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ use crate::model::{Bucket, BucketId, ListEntry, ListQuery};
 use crate::sql::Column::{Bytes, Number};
 use crate::sql::{ListSql, Tx, list, values};
 
-/// Stands for the reads that have no row. No folder has this name, because it has no slash.
+/// The folder name under which reads without a row of their own are recorded. No real folder has
+/// this name, because it has no slash.
 pub const UNRECORDED: &str = "*";
 
 /// Entries in one page of the listing, as in S3.
@@ -54,7 +56,8 @@ static EVICT: ListSql = ListSql::new(
      RETURNING bucket_id, day_ms",
 );
 
-/// The last row has the time at which counting began.
+/// Selects the day of the last read of each listed folder. An extra last row has the time at which
+/// counting began.
 static LAST_READS: ListSql = ListSql::new(
     &[Bytes("folder")],
     "SELECT folder, day_ms FROM usage_folders WHERE bucket_id = $2 AND folder {IN_LIST} \

@@ -1,4 +1,4 @@
-//! How full the quotas are, for metrics and findings.
+//! How full the quotas are, for metrics and for the problems that `holdfast admin status` reports.
 
 use holdfast_metadata_macros::query;
 
@@ -28,7 +28,7 @@ impl QuotaLevel {
     }
 }
 
-/// Returns the `limit` fullest limits, the fullest first. A limit of 0 is left out, because it is
+/// Returns up to `limit` quota levels, the fullest first. A quota of 0 is left out, because it is
 /// meant to refuse all writes.
 #[query]
 pub async fn quota_levels(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<QuotaLevel>> {

@@ -20,7 +20,8 @@ pub enum Audience {
     Member(AccountId),
 }
 
-/// The list has the start of each period, so that one account's rows are found by index lookups.
+/// Sums traffic and space. The list in `$1` has the start of each period, so that one account's
+/// rows are found by index lookups.
 ///
 /// `$2` is the length of the periods, `$3` and `$4` the range of accounts, and `$5` the bucket. `$6`
 /// is a grouping or `time`. `$7` hides the callers from other accounts, which have ARNs. `$8` is the

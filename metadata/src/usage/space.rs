@@ -81,7 +81,7 @@ async fn grown_buckets(tx: &mut Tx<'_>, day_ms: u64, home: &Region) -> Result<Ve
     Ok(grown)
 }
 
-/// `sizes` is a list of [`BucketSize`].
+/// Records a day's bucket sizes. `sizes` is a JSON list of [`BucketSize`].
 #[command(keeps_settings)]
 async fn add_space(tx: &mut Tx<'_>, day_ms: u64, sizes: &str) -> Result<()> {
     let sql = RECORD.text(tx.dialect());

@@ -35,7 +35,8 @@ pub struct UsageBatch {
     pub source: Uuid,
     /// When the process began to count.
     pub started_ms: u64,
-    /// Greater than that of the process's earlier batches, which must all have been added.
+    /// The batch's sequence number. It is greater than those of the process's earlier batches,
+    /// which must all have been added.
     pub number: u64,
     /// The time that decides the minute and the day of the traffic.
     pub at_ms: u64,
@@ -45,7 +46,8 @@ pub struct UsageBatch {
     pub reads: Vec<FolderRead>,
 }
 
-/// The rows are locked in the order of their keys, so that two gateways can't deadlock.
+/// Adds the listed counts to the rows of a minute and a day. The rows are locked in the order of
+/// their keys, so that two gateways can't deadlock.
 static ADD: ListSql = ListSql::new(
     &[
         Text("account_id"),

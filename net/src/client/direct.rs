@@ -102,7 +102,7 @@ impl DirectPool {
 }
 
 impl DirectBody {
-    /// The bytes that have not been read.
+    /// Returns the number of bytes that have not been read.
     pub const fn remaining_bytes(&self) -> usize {
         self.remaining_bytes
     }

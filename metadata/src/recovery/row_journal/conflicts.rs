@@ -70,7 +70,8 @@ struct StagedTable<'a> {
     table: &'a Table,
 }
 
-/// A staged row: the stamp and number that order it in the journal, its key and its cells.
+/// A staged row: its position in the journal (segment timestamp and change number), its key and its
+/// cells.
 type StagedRow = (i64, i64, Vec<u8>, Vec<Cell>);
 
 impl StagedTable<'_> {

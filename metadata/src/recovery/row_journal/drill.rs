@@ -26,9 +26,9 @@ pub(crate) struct PostgresSource {
     store: Arc<dyn JournalStore>,
     drives: Vec<DriveId>,
     catalog: Catalog,
-    /// The chain before the first page was read.
+    /// The chain's state before the drill read its first page of rows from the database.
     start: RegionJournal,
-    /// The chain's stamps seen since the last page was read.
+    /// The stamps that the chain has had since the drill read its last page of rows.
     later_stamps: Vec<u64>,
     replay: Option<(Survey, ChainReader, Arc<Trailer>)>,
 }

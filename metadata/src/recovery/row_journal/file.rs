@@ -29,7 +29,7 @@ pub(crate) const WALK_CHANGE_NUMBER: u64 = u64::MAX >> 1;
 /// Identifies a segment. Later segments compare as greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SegmentId {
-    /// The epoch of the database.
+    /// The epoch of the database, a counter that rises with each restore or migration.
     pub epoch: u64,
     /// Orders the segments. It is the time in milliseconds, raised above the stamps of all earlier
     /// segments if the clock went back.
@@ -41,7 +41,7 @@ pub struct SegmentId {
 /// The file name of one part of a segment. The names alone determine which states can be recovered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileName {
-    /// Its segment.
+    /// The segment that this file is a part of.
     pub segment: SegmentId,
     pub(super) part: u64,
     /// Whether this is the segment's last part.
@@ -55,7 +55,8 @@ pub struct FileName {
     pub(super) region: u64,
 }
 
-/// The end of a segment: the data, other than rows, that an image of its snapshot needs.
+/// The last entry of a segment. It has everything except rows that is needed to rebuild the
+/// database as of that segment.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Trailer {
     pub(crate) header: Header,

@@ -1,5 +1,5 @@
-//! Merges runs of small segments. A store that changes every two seconds would otherwise keep
-//! 600,000 files.
+//! Merges runs of consecutive small segments. A store that changes every two seconds would
+//! otherwise keep 600,000 files.
 //!
 //! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
 //! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
@@ -77,7 +77,7 @@ impl Run {
             .collect()
     }
 
-    /// Returns the run's last segment, or `None` once that has been merged.
+    /// Returns the run's last segment, or `None` once the whole run has been merged.
     pub fn end(&self) -> Option<SegmentId> {
         self.0.last().map(|it| it.segment)
     }
@@ -122,8 +122,8 @@ impl Run {
     }
 }
 
-/// Concatenates all rows and appends the last trailer. The rows now share a stamp, so they are
-/// renumbered to keep their order across the segments.
+/// Concatenates all rows and appends the last trailer. The rows now belong to one segment, so they
+/// are renumbered to keep their original order.
 fn concatenate(segments: &[Vec<u8>]) -> Result<Vec<u8>, JournalError> {
     let (mut rows, mut trailer, mut merged) = (Vec::new(), None, Vec::new());
     for (position, entries) in segments.iter().enumerate() {

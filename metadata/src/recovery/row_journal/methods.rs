@@ -30,8 +30,8 @@ impl Metadata {
         Ok(journals.iter().map(RegionJournal::recovery_point).collect())
     }
 
-    /// Makes a stored segment the last of its chain. `false` if the chain or the leader has changed
-    /// since it was read.
+    /// Records a stored segment as the last of its chain. Returns `false` if the chain or
+    /// PostgreSQL's leader has changed since the segment was read.
     #[boxed]
     pub async fn confirm_segment(&self, segment: Confirmation) -> Result<bool> {
         self.run(segment).await

@@ -104,7 +104,8 @@ async fn merge(
         }))
     })
     .await?;
-    // A restore of an earlier state must get a higher epoch than any on the drives.
+    // A restore of an earlier state must get a higher epoch (restore counter) than any on the
+    // drives.
     rows.trailer.header.epoch = plan.epoch;
     let (total, mut reader) = (plan.files.len(), ChainReader::new(plan.files.clone()));
     progress.files[1].store(total as u64, Relaxed);
@@ -118,7 +119,7 @@ async fn merge(
     Ok(MergeOutcome::All(rows))
 }
 
-/// The newest entry of each key so far.
+/// The newest journal entry for each row in the files that were replayed so far.
 struct StagedRows {
     staging: Connection,
     trailer: Trailer,

@@ -24,7 +24,7 @@ pub(crate) struct ChainReader {
     names: Vec<FileName>,
     /// Prefetched contents of the next files.
     prefetched: VecDeque<Option<Bytes>>,
-    /// Replaces the caller's survey after a file was missing.
+    /// A fresh listing of the drives. It replaces the caller's listing after a file was missing.
     newer_survey: Option<Survey>,
 }
 

@@ -34,8 +34,8 @@ const PAGE_ROWS: usize = 4000;
 pub(super) const PART_BYTES: usize = 4 << 20;
 /// Minimum space that a file occupies on a drive.
 const BLOCK_BYTES: u64 = 4096;
-/// A segment stops adding pages of a walk after this time, because the next changes are waiting for
-/// it.
+/// A segment stops adding pages of a walk after this time, because newer changes can't be
+/// journalled until the segment is finished.
 const WALK_TIME: Duration = Duration::from_millis(500);
 
 /// Stores the files of a segment.

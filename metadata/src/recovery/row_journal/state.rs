@@ -40,8 +40,9 @@ macro_rules! pending_ms {
     };
 }
 
-/// An SQL expression that changes with a failover, a restart or a crash. The ids of aborted
-/// transactions may be reused after those, so a segment that was read before must not be confirmed.
+/// An SQL expression that changes with a failover, a restart or a crash. PostgreSQL may then reuse
+/// the ids of aborted transactions, so a segment that was read before such an event must not be
+/// confirmed.
 ///
 /// It includes the start of the oldest session, because a backend's crash ends all sessions but not
 /// the postmaster. If the oldest session merely ends, the only cost is that one segment is written
@@ -90,7 +91,7 @@ pub struct RegionJournal {
     pub(super) pending_ms: Option<u64>,
     pub(super) snapshot: Snapshot,
     pub(super) progress: Progress,
-    /// The PostgreSQL file node of the queue table now. It changes when the queue itself is
+    /// The current PostgreSQL file node of the queue table. It changes when the queue itself is
     /// truncated, which no trigger reports.
     pub(super) queue_file: u64,
 }
@@ -110,7 +111,7 @@ pub(super) struct Snapshot {
 pub(super) struct Progress {
     /// The last confirmed segment.
     pub(super) head: Option<SegmentId>,
-    /// The queue's file when `head` was read. Older releases record none.
+    /// The queue table's file node when `head` was read. Older releases record none.
     pub(super) queue_file: Option<u64>,
     pub(super) writer: Uuid,
     pub(super) walk: Option<Walk>,

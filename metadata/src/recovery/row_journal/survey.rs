@@ -22,7 +22,7 @@ use crate::recovery::restore_points::{RestorePoint, newest_records};
 const CONCURRENT_LISTINGS: usize = 16;
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// The journal files of some drives.
+/// A listing of the journal files on some drives.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// Each file, oldest first, with the drives that list it. A file without drives counts as lost.
@@ -43,8 +43,8 @@ pub struct Plan {
     /// The time of a newer segment that can't be used, because it belongs to another region or to a
     /// chain without a finished walk.
     pub unusable_ms: Option<u64>,
-    /// The newest epoch in the journal. The drives refuse a restored database unless it begins a
-    /// later one.
+    /// The newest epoch (restore counter) in the journal. The drives refuse a restored database
+    /// unless it begins a later epoch.
     pub epoch: u64,
     /// The files to replay, newest first.
     pub files: Vec<FileName>,
@@ -161,12 +161,13 @@ impl Survey {
         })
     }
 
-    /// Returns the restore points, oldest first. Some may have ended.
+    /// Returns the restore points (states that are kept from before PostgreSQL lost rows), oldest
+    /// first. Some may have ended.
     pub fn restore_points(&self) -> Vec<RestorePoint> {
         newest_records(self.point_records.iter().map(|it| it.1))
     }
 
-    /// Whether all files of the point's last listed state are listed too.
+    /// Whether the newest listed state up to `point` can be recovered, with no file missing.
     pub fn can_recover(&self, point: &RestorePoint) -> bool {
         let last = self.states().rfind(|it| it.segment <= point.last);
         last.is_some_and(|last| {

@@ -23,7 +23,8 @@ pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(found > 0)
 }
 
-/// Turns a copy into the store's own database. Returns whether it was a copy.
+/// Removes the marker of an unused copy, which makes this the store's live database. Returns
+/// whether the marker existed.
 #[command]
 pub async fn activate_copy(tx: &mut Tx<'_>) -> Result<bool> {
     let found = tx

@@ -9,14 +9,15 @@ use crate::recovery::transfer::commands::confirm_copy;
 
 /// Moving to another database.
 impl Metadata {
-    /// How many rows there are in all tables.
+    /// Counts the rows of all tables.
     #[boxed]
     pub async fn count_rows(&self) -> Result<u64> {
         let mut snapshot = self.inner.engine.image_snapshot().await?;
         Ok(count_rows(&mut snapshot).await?)
     }
 
-    /// Ensures that the copy exists and would survive a failover.
+    /// Ensures that this database is a migration's unused copy, and that the copy would survive a
+    /// failover.
     ///
     /// # Errors
     /// `NotFound` if the database is not a copy.

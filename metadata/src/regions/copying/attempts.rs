@@ -1,11 +1,14 @@
 //! The statements that begin and settle a batch of copies. `$1` is a list, and `$2` the destination
 //! region.
 //!
-//! An *attempt* to copy a blob has its own generation number. To *begin* it reserves the target
-//! drives by recording each fragment as a *stray* (a fragment that no placement lists), so that a
-//! crash leaves no untracked fragment. To *settle* it replaces those rows with a placement. A
-//! *doomed* stray is already marked for deletion. A *copy on demand* is a region's cached copy of a
-//! blob. It can be evicted, unlike the *full copy* that a policy requires.
+//! Each attempt to copy a blob has its own generation number. Beginning an attempt reserves the
+//! target drives: each fragment gets a row in `strays`, the table of fragments that no placement
+//! lists. A crash therefore leaves no untracked fragment. Settling (committing) the attempt
+//! replaces those rows with a placement, the record of which drives hold the blob. A doomed stray
+//! is already marked for deletion.
+//!
+//! A copy on demand is a region's cached copy of a blob. It can be evicted, unlike the full copy
+//! that a policy requires.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,7 @@ pub(crate) struct Batch<'r> {
 
 #[derive(Default)]
 pub(crate) struct LockedBlob {
-    /// Its index in the command.
+    /// The blob's index in the command's list of copies.
     pub(crate) at: usize,
     /// Whether the blob is live and has no placement in the region.
     pub(crate) is_missing: bool,

@@ -22,8 +22,8 @@ use crate::regions::copying::{CopyPageRequest, CopyQueueId, QueuedCopy};
 /// Copies between regions. All of these methods fail with `Unavailable` or `Database` if the
 /// database cannot be queried.
 impl Metadata {
-    /// Returns this region's queues that are not empty, and moves the floor towards their oldest
-    /// row.
+    /// Returns this region's queues that are not empty, and raises the floor towards the time of
+    /// their oldest row.
     #[boxed]
     pub async fn copy_queues(&self) -> Result<Vec<CopyQueueId>> {
         let floor = self.time_floors().owed_copies;

@@ -26,7 +26,7 @@ use crate::snapshots::copies::is_snapshot_pending;
 use crate::snapshots::safe_points::awaited;
 use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, list, values};
 
-/// A pending copy, with its `places` still packed.
+/// A pending copy, with the packed placements from which its `places` are filled in.
 pub(crate) type PackedQueuedCopy = (QueuedCopy, Vec<PackedBlob>);
 
 /// Matches a slice that covers a whole unencrypted blob and the whole of its owner `whole`, which
@@ -233,8 +233,8 @@ async fn read_pages(
     Ok(pages)
 }
 
-/// Whether a bucket's rules, its policy or an unfinished snapshot copy name a region. Unreadable
-/// settings name no region.
+/// Whether a bucket's replication rules, its policy or an unfinished snapshot copy have `region` as
+/// a destination. Settings that can't be parsed have no destinations.
 fn names(bucket: &Row, region: &Region) -> bool {
     let rules: Option<BucketReplication> = bucket.optional_json(0).ok().flatten();
     let policy: Option<Policy> = bucket.optional_json(1).ok().flatten();

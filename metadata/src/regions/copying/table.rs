@@ -58,7 +58,8 @@ impl Policies {
         Statement::new("SELECT detail FROM policies", values![])
     }
 
-    /// Like `all`, but selects only the policies of a bucket and a storage class ([`class_of`]).
+    /// Like `all`, but selects only the two policies that a write needs: those of its bucket and of
+    /// its storage class ([`class_of`]).
     pub(crate) fn of_write<'v>(
         tx: &Tx<'_>,
         bucket: &'v str,
@@ -355,8 +356,8 @@ pub(crate) fn cancel_for_dead_blobs<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Stateme
     [&DELETE_PENDING, &LOST, &demand::table::END_DEAD].map(|sql| sql.with(tx, values![blobs]))
 }
 
-/// Gives the age and deadline of an old version's pending copies to the next version of its key.
-/// The same transaction deletes the old version.
+/// Transfers the age and deadline of an old version's pending copies to the pending copies of the
+/// next version of its key. The same transaction deletes the old version.
 ///
 /// Suppose that a client deletes each version right after writing the next. Without this rule, the
 /// key's pending copy would always look young, and the watermark would advance although no version
@@ -380,10 +381,11 @@ pub(crate) fn pass_age_to_next_version<'v>(
          AND sequence > (SELECT sequence FROM versions WHERE uid = $3) ORDER BY sequence LIMIT 1))",
         values![bucket.0, key, old],
     )
-    // This form runs for several commands at once. It groups its rows a second time, because the
-    // versions of two keys may share a blob. It is written as an upsert with `BETWEEN` ranges to
-    // force the use of the primary key, because the plan is usually made while the table is empty.
-    // It never inserts, because the rows that it selects exist and are locked.
+    // This form of the statement runs for several commands at once. It groups its rows a second
+    // time, because the versions of two keys may share a blob. It is written as an upsert with
+    // `BETWEEN` ranges to force the use of the primary key, because the query plan is usually made
+    // while the table is empty. It never inserts, because the rows that it selects exist and are
+    // locked.
     .in_sets(
         "INSERT INTO owed_copies (blob_id, region, bucket_id, policy, turn, len, since_ms, due_ms) \
          SELECT heir.*, MIN(age.since_ms), MIN(age.due_ms) FROM unnest($1, $2, $3) AS member (bucket, name, removed), \

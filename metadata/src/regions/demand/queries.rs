@@ -187,7 +187,7 @@ pub(crate) async fn coldest(
 
 /// Selects the placements of a copy on demand of `policy`, if the full copy in region `holder`
 /// allows dropping it. The columns are generation, layout, drives, last generation, blob length and
-/// whether there are debts.
+/// whether any fragment awaits repair.
 pub(crate) fn droppable<'v>(
     blob: &'v BlobId,
     region: &'v Region,

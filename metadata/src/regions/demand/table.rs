@@ -94,7 +94,8 @@ pub(crate) static END_DEAD: ListSql = ListSql::new(
     "UPDATE demand_copies SET is_ended = 1 WHERE blob_id {IN_LIST} AND is_ended = 0",
 );
 
-/// Deletes a copy's placement and its row. The caller records the fragments as strays.
+/// Deletes a copy's placement and its row. The caller records the fragments in `strays`, from where
+/// they are deleted later.
 pub(crate) fn remove<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
     [
         "DELETE FROM placements WHERE blob_id = $1 AND region = $2",

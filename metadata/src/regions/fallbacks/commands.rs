@@ -20,7 +20,8 @@ pub(crate) struct DueFallback {
     pub(crate) replaced_ms: u64,
 }
 
-/// Returns the fallbacks that are due, ordered by due time.
+/// Returns the fallbacks whose review is due, ordered by due time. Due times before `floor` are
+/// skipped.
 pub(crate) async fn due(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<Vec<DueFallback>> {
     let now_ms = tx.now_ms();
     let rows = tx

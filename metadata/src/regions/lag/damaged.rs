@@ -37,7 +37,8 @@ pub(crate) struct Damage {
     pub(super) buckets: BTreeSet<(Region, String)>,
     /// Regions that may have further damaged copies.
     pub(super) incomplete: BTreeSet<Region>,
-    /// The versions that a region can't serve from its full copy or copy on demand.
+    /// The versions that a region can't serve, because its full copy or cached copy (copy on
+    /// demand) is damaged.
     versions: BTreeMap<(Region, BucketId), BTreeMap<Uuid, DamagedVersion>>,
 }
 

@@ -12,7 +12,8 @@ use crate::error::Result;
 use crate::regions::queries::region;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 
-/// The values of `owed_copies.turn`. The last is the backfill's.
+/// The values of `owed_copies.turn`, the priority column. The last is for the backfill of existing
+/// objects.
 const PRIORITIES: [u64; 3] = [0, 1, 2];
 
 /// Minimum number of entries read from each queue, regardless of the number of queues.

@@ -230,7 +230,7 @@ impl PinWindow {
 }
 
 /// Returns the next blobs of a pin that are not known to be in this region. The pin's prefix must
-/// have been listed completely. The transaction must see one snapshot.
+/// have been listed completely. Must run in a database snapshot.
 ///
 /// # Errors
 /// If the database fails.
@@ -240,7 +240,7 @@ pub async fn pin_window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
     const PRESENT: u64 = 1;
     const LOST: u64 = 2;
     const ABSENT: u64 = 4;
-    // 3: queued, or damaged and waiting for repair.
+    // The query also returns 3, for a blob that is queued, or damaged and waiting for repair.
     let sql = concat!(
         "SELECT page.blob_id, COALESCE((SELECT len FROM blobs WHERE blobs.blob_id = page.blob_id), 0), CAST(CASE \
          WHEN (SELECT 1 WHERE ",

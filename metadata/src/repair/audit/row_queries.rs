@@ -6,9 +6,9 @@
 //! *head* is its row in `heads`, which serves as its lock and counts its changes (its *sequence*).
 //!
 //! Everything except the totals is read in pages. Each page is one statement, so it sees a
-//! consistent state, and it looks up related rows through an index. A bucket's totals are computed
-//! in one statement, because they are exact only in a single state and readers don't block writers.
-//! Only very large buckets are counted in pages.
+//! consistent snapshot, and it looks up related rows through an index. A bucket's totals are
+//! computed in one statement, because they are exact only within one snapshot. That statement does
+//! not block writers. Only very large buckets are counted in pages.
 
 use holdfast_metadata_macros::query;
 use holdfast_types::BlobId;
@@ -151,7 +151,7 @@ pub async fn audit_bad_parts(
     Ok((found, next(&rows, limit)?))
 }
 
-/// The most versions that one statement adds up.
+/// Maximum number of versions that one statement adds up.
 const LARGE_BUCKET: i64 = 5_000_000;
 
 /// Returns the recorded and the actual usage of the buckets that follow `after`.
@@ -313,8 +313,8 @@ impl ChangeAudit {
     }
 }
 
-/// Returns the queues in the metadata that exceed their limits: the dead letters, and the
-/// change log with the bounds in `log`.
+/// Returns the queues in the metadata that exceed their limits. It checks the dead letters (events
+/// that a webhook refused), and the change log against the bounds in `log`.
 #[query(snapshot)]
 pub async fn audit_limits(
     tx: &mut Tx<'_>,

@@ -29,7 +29,7 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// Whether all its keys are before `key`.
+    /// Whether all keys of this entry sort before `key`.
     pub(super) fn is_before(&self, key: &[u8]) -> bool {
         self.name.as_slice() < key && !(self.is_folder && key.starts_with(&self.name))
     }
@@ -146,8 +146,8 @@ pub(crate) async fn candidates(
     Ok(Some(entries.into_iter().map(candidate).collect()))
 }
 
-/// Returns up to `limit` keys below `prefix` that have rows in `history`, from `from` on. With
-/// `by_folder`, it returns only the first such key of each subfolder.
+/// Returns up to `limit` keys below `prefix` that have rows in `history` (the undo log), starting
+/// at `from`. With `by_folder`, it returns only the first such key of each subfolder.
 pub(crate) async fn keys_in_history(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -175,7 +175,8 @@ pub(crate) async fn keys_in_history(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// Returns a key for each of these folders that has no object now, but had one from `cut` on.
+/// Returns a key for each of these folders that has no object now, but had one in the past state
+/// `cut` or later.
 pub(crate) async fn keys_of_deleted_folders(
     tx: &mut Tx<'_>,
     bucket: BucketId,

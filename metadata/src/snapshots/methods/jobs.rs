@@ -32,7 +32,8 @@ impl Metadata {
     /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn start_restore(&self, request: RestoreRequest) -> Result<Restore> {
-        // A worker of release 0.23.0 would run it on a prefix, and without checking any right.
+        // A worker of release 0.23.0 would treat the restore's path as a prefix, and would not
+        // check the requester's permissions.
         if request.requester.is_some() && !self.is_upgraded().await? {
             let message = "restores by S3 requests work once every process of the cluster is upgraded: until then, \
                            an administrator can run `holdfast admin snapshot restore`";
@@ -61,7 +62,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Creates the bucket `name`, which the caller has validated, as `base` was at a point.
+    /// Creates the bucket `name` as a fork of `base` in the past state `point`. The caller has
+    /// validated the name.
     ///
     /// # Errors
     /// `NoSuchBucket`, `BucketExists`, `History`, `Refused`.

@@ -31,8 +31,8 @@ use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 /// Minimum time between two cuts for one point. Each cut costs about as much as three small PUTs.
 const INTERVAL_MS: u64 = 5000;
 
-/// Number of buckets that get a cut in one round of the worker. With more than five times as many
-/// busy buckets, each gets a cut less often than `INTERVAL_MS` allows.
+/// Number of buckets that get a cut in one round of the worker. If more than five times this many
+/// buckets are busy, each gets a cut less often than `INTERVAL_MS` allows.
 const BUCKETS_AT_ONCE: usize = 20;
 
 pub(super) const OBJECTS_AT_ONCE: usize = 1000;
@@ -50,11 +50,11 @@ pub(super) struct Progress {
 /// The pending work of the `safe-points` worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DuePoints {
-    /// Changes whenever a bucket or a policy does.
+    /// A token that changes whenever a bucket's settings or a policy change.
     pub settings_token: String,
     /// The buckets that need a cut.
     pub to_cut: Vec<BucketId>,
-    /// The cuts to check, each with the time at which it was begun.
+    /// The bucket and region of each next point to check, with the time at which it was begun.
     pub arriving: Vec<(BucketId, Region, u64)>,
     /// Whether any point was dropped for lack of space.
     pub has_dropped: bool,
@@ -258,7 +258,7 @@ pub(crate) async fn check(
         return Ok(None);
     };
     // If nothing sends this bucket's objects to the region, every cut would look complete. The
-    // first test saves most buckets the round trip for their storage classes.
+    // first condition lets most buckets skip the query for their storage classes.
     if !policies.replicates(&bucket, &[], region)
         && !policies.replicates(&bucket, &classes::of_bucket(tx, id).await?, region)
     {

@@ -15,7 +15,7 @@ use crate::snapshots::cuts::Cut;
 use crate::sql::{Tx, values};
 
 pub(crate) struct Awaited {
-    /// Some may have arrived already.
+    /// The next page of objects that the check examines. Some may have arrived already.
     pub(crate) objects: Vec<Version>,
     /// Whether the check covers all keys, and not only those written since the point.
     pub(crate) is_whole_bucket: bool,

@@ -15,7 +15,7 @@ use crate::snapshots::{
     Arrival, DiffCursor, LaterProtection, Recovered, Recovery, RegionAvailability, SafePoint,
 };
 
-/// Buckets whose points are added or removed in one step.
+/// Maximum number of buckets whose points are added or removed in one step.
 const ALIGNED_AT_ONCE: usize = 50;
 
 impl Metadata {
@@ -55,9 +55,9 @@ impl Metadata {
         self.confirm_cuts(cuts).await
     }
 
-    /// Checks whether the region has another batch of the objects of the bucket's next point, the
-    /// cut that is to replace its safe point. Once the region has all of them, that cut becomes the
-    /// safe point.
+    /// Checks whether the next batch of objects of the bucket's next point has reached the region.
+    /// The next point is the cut that is to replace the safe point. It does so once the region has
+    /// all its objects.
     ///
     /// # Errors
     /// If the database fails.

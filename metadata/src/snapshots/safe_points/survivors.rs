@@ -4,11 +4,11 @@
 //! undo log behind snapshots. The newest one whose bytes have survived wins, whichever kind it is.
 //! The list of lost objects, the dry run and the recovery all call [`newest`], so they agree.
 //!
-//! - History counts from the cut of the bucket's loss snapshot on. An older row may belong to a key
-//!   that was deleted long ago. Such a row counts only if it is newer than a fallback, because a
-//!   delete ends a key's fallbacks.
-//! - A version that a client deleted by its id counts only if the snapshot has it. No older object
-//!   takes its place.
+//! - Rows of `history` are considered from the cut of the bucket's loss snapshot on. An older row
+//!   may belong to a key that was deleted long ago. Such a row is considered only if it is newer
+//!   than one of the key's fallbacks, because deleting a key ends its fallbacks.
+//! - A version that a client deleted by its id is considered only if the snapshot has it. No older
+//!   object takes its place.
 //! - If the snapshot lacks the key, all objects written before the snapshot count as deleted, even
 //!   if no delete marker remains.
 //!

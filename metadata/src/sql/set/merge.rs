@@ -12,7 +12,7 @@ use crate::sql::{Row, Statement, Tx, Value};
 /// The order of statements within a round trip.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// These are sorted by their values, so a bucket's lock comes before a master key's.
+    /// Shared locks are sorted by their values, so a bucket's lock comes before a master key's.
     SharedLocks,
     KeyLocks,
     Plain,
@@ -76,8 +76,8 @@ pub(super) async fn read(
     Ok(results)
 }
 
-/// Sends the writes as one statement. Its text depends only on the kinds of writes, so it is
-/// prepared already.
+/// Sends the writes as one statement. Its text depends only on the kinds of writes, so the
+/// connection has usually prepared it already.
 pub(super) async fn write(tx: &mut Tx<'_>, members: &[Waiting<u64>]) -> Result<Vec<Vec<u64>>> {
     let groups = group(members, |write| match write.comes_after {
         true => Phase::AfterOthers,
