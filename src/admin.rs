@@ -1,4 +1,5 @@
-//! `holdfast admin`: finds the server for the commands of `holdfast-admin-cli`, and runs those that need no server.
+//! `holdfast admin`: finds the server for the commands of `holdfast-admin-cli`, and runs the
+//! commands that need no server.
 
 pub(crate) mod certs;
 pub(crate) mod local;

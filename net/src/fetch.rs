@@ -1,7 +1,8 @@
 //! A single request on its own connection, for a small response from a key service or an identity
 //! provider.
 //!
-//! The address is checked as for [`Poster`](crate::Poster), and so is that of each redirect.
+//! The server's address is checked against server-side request forgery, as for
+//! [`Poster`](crate::Poster). So is the address of each redirect.
 
 use std::time::Duration;
 
@@ -61,7 +62,8 @@ pub async fn fetch(
     result.map_err(|_| PostError::Late(DEADLINE))?
 }
 
-/// A [`fetch`] that follows redirects which keep the method, but none from HTTPS to HTTP. All hops share the deadline.
+/// Like [`fetch`], but follows redirects that keep the method. A redirect from HTTPS to HTTP is
+/// refused. All hops share one deadline.
 ///
 /// # Errors
 /// See [`FetchError`].

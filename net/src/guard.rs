@@ -103,7 +103,8 @@ pub enum DialError {
     },
 }
 
-/// Connects to an address of `host` that `allowance` admits.
+/// Connects to an address of `host`. `allowance` says which of the private, loopback and link-local
+/// ranges are permitted.
 ///
 /// # Errors
 /// See [`DialError`].

@@ -23,7 +23,6 @@ pub struct NodeAddressError {
 }
 
 impl NodeAddress {
-    /// The default port.
     const PORT: u16 = 9100;
 }
 

@@ -22,8 +22,9 @@ use tokio::net::TcpStream;
 use crate::server::Proxies;
 use crate::{HttpUrl, Wire, client};
 
-/// Sends `OPTIONS /` with the header `marker` over a new connection. `proxies` are the listener's settings. The caller
-/// sets the deadline.
+/// Sends `OPTIONS /` over a new connection, with the header named by `marker` set to `1`. `proxies`
+/// are the listener's settings, which decide whether a PROXY header is sent first. The caller must
+/// apply a timeout.
 ///
 /// # Errors
 /// If no response arrives.

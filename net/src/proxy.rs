@@ -1,7 +1,8 @@
 //! The HTTP proxy for connections that pass the [`guard`](crate::guard).
 //!
-//! Each connection is a `CONNECT` tunnel to the address that the guard has checked, so the proxy can't resolve a name to
-//! another address. Only the names that the operator lists are given to the proxy as names.
+//! Each connection is a `CONNECT` tunnel to the IP address that the guard has checked, so the proxy
+//! can't resolve a name to another address. The proxy resolves only the domains that the operator
+//! has listed for that.
 
 use std::io;
 use std::net::IpAddr;
@@ -14,7 +15,8 @@ use crate::guard::configure_socket;
 use crate::server::Networks;
 use crate::{DialError, HttpUrl, Reach, Stream, Wire, reach};
 
-/// Shorter than the deadline of a [`fetch`](crate::fetch), so that its error names the proxy.
+/// The timeout for opening a tunnel. It is shorter than the deadline of a [`fetch`](crate::fetch),
+/// so that a fetch fails with an error that names the proxy.
 const DEADLINE: Duration = Duration::from_secs(4);
 const MAX_HEAD_LEN: u64 = 16 << 10;
 

@@ -64,7 +64,8 @@ impl Trust {
         })
     }
 
-    /// Also accepts a server that presents a certificate in `file`, if that can be read.
+    /// Also accepts a server that presents the first certificate in `file`. An unreadable file is
+    /// ignored.
     #[must_use]
     pub fn or_server_in(mut self, file: &Path) -> Self {
         let pem = read_pem(file).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! The stream below HTTP: TCP, with TLS over it where the endpoint is `https`.
 //!
-//! A server's certificate must be one that this machine trusts, or that a given file names: see
-//! [`Trust`].
+//! A server's certificate is validated against this machine's trust store, or against the
+//! certificates in a given file: see [`Trust`].
 
 use std::io;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// How an endpoint is reached.
+/// The transport to an endpoint: plain TCP or TLS.
 #[derive(Clone)]
 pub enum Wire {
     /// Without TLS.
@@ -76,7 +76,8 @@ impl Wire {
         Self::trusting(Trust::of_machine()?, host)
     }
 
-    /// The wire for a URL. For HTTPS it trusts `trust`, or else this machine's authorities.
+    /// Returns the transport for a URL. For HTTPS it trusts `trust`, or else this machine's
+    /// authorities.
     ///
     /// # Errors
     /// See [`TlsError`].
@@ -88,7 +89,7 @@ impl Wire {
         }
     }
 
-    /// TLS that trusts these certificates.
+    /// Creates a TLS transport to `host` that trusts only the certificates in `trust`.
     ///
     /// # Errors
     /// See [`TlsError`].

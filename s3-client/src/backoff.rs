@@ -45,7 +45,7 @@ impl Refusal {
 }
 
 impl SharedPause {
-    /// Returns when the next request may start.
+    /// Waits until the next request may start.
     pub(crate) async fn wait(&self) {
         while let Some(until) = self.blocked_until() {
             sleep_until(until).await;
@@ -110,8 +110,8 @@ impl SharedPause {
         }
     }
 
-    /// Returns the service's response, if it has been throttling all requests of one method for a
-    /// long time.
+    /// Returns the service's error text, if it has been throttling all requests of one method for
+    /// at least `REPORT_AFTER`.
     pub(crate) fn lasting_cause(&self) -> Option<String> {
         let state = self.0.lock();
         let refusals = state.as_ref()?.refusals.values();

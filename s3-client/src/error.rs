@@ -74,8 +74,9 @@ impl Error {
             "ExpiredToken" | "TokenRefreshRequired" => return Self::Expired,
             "RequestTimeout" => return Self::Connection(self.to_string()),
             "SlowDown" | "RequestLimitExceeded" => true,
-            // The response has no error document, as for a HEAD. A proxy sends the same during an
-            // outage, so this counts as throttling only with `Retry-After` or S3's request id.
+            // The response has no error document, as for a HEAD. A proxy sends the same response
+            // during an outage, so it counts as throttling only if it has `Retry-After` or S3's
+            // request id.
             "Service Unavailable" => retry_after.is_some() || !self.may_be_from_proxy(),
             // Outside AWS, this code can refer to a single damaged object, even with `Retry-After`.
             "ServiceUnavailable" => {

@@ -62,7 +62,8 @@ impl Client {
         }
     }
 
-    /// Returns a client for the same service that sends through a wrapper of its transport.
+    /// Returns a client for the same service that sends its requests through `wrapper`, a transport
+    /// that wraps this client's transport.
     #[must_use]
     pub fn through(&self, wrapper: impl Transport + 'static) -> Self {
         Self {
@@ -81,8 +82,8 @@ impl Client {
         }
     }
 
-    /// Returns the service's response, if its throttling has been delaying background requests for
-    /// a long time.
+    /// Returns the service's error text, if its throttling has been delaying background requests
+    /// for a long time.
     pub fn throttling(&self) -> Option<String> {
         self.backoff.lasting_cause()
     }

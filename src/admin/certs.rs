@@ -1,5 +1,6 @@
 //! `holdfast admin certs`: creates the certificates and secrets with which a cluster's processes
-//! authenticate. It works on a folder and needs no server. [`folder`] describes the contents.
+//! authenticate. It works on a folder and needs no server. [`folder`] describes the contents. A
+//! `Holder` is a node, gateway or worker that has credentials in the folder.
 
 pub(crate) mod folder;
 mod holder;
@@ -141,8 +142,8 @@ pub(super) fn run(args: &CertsArgs, as_json: bool) -> anyhow::Result<String> {
     }
 }
 
-/// Returns instructions for delivering changed files to the machines, if a plain copy is not the
-/// way.
+/// Returns extra instructions for delivering changed files, for a cluster that is managed by
+/// `cluster apply` or runs on Kubernetes.
 fn delivery_advice(path: &Path, folder: &CertsFolder) -> anyhow::Result<String> {
     let mut text = String::new();
     if let Some(out) = path.parent().filter(|it| it.join("plan.toml").exists()) {
@@ -279,7 +280,7 @@ fn replace(folder: &CertsFolder, step: ReplaceCommand) -> anyhow::Result<String>
 struct CertificateView {
     /// `node/n1`, `authority` or `intermediate`.
     peer: String,
-    /// `None` for a process that has only a key.
+    /// `None` for a process that has no certificate, only a shared secret or node key.
     serial: Option<String>,
     /// The expiry time, in seconds since 1970.
     ends: Option<i64>,

@@ -37,7 +37,8 @@ pub(super) struct Local<'a> {
     service: Option<Service>,
 }
 
-/// A server's configuration file, and the `environment` file next to it that systemd reads.
+/// The settings of an installed server: its configuration file, and the `environment` file next to
+/// it that systemd reads.
 struct Service {
     config: Config,
     environment_file: PathBuf,
@@ -243,7 +244,7 @@ pub(crate) fn text_variables() -> Variables {
     all.filter(|(_, value)| !value.is_empty()).collect()
 }
 
-/// Returns the key in two variables, or `None` if neither is set.
+/// Returns the access key and secret from the two named variables, or `None` if neither is set.
 pub(crate) fn pair(
     variables: &Variables,
     [access, secret]: [&str; 2],
@@ -258,7 +259,8 @@ pub(crate) fn pair(
     }
 }
 
-/// The root key in a data folder. If its file can't be opened, `problems` gets the reason.
+/// Reads the root key in a data folder. If its file can't be opened, adds the reason to `problems`
+/// and returns `None`.
 fn root_key(data: &Path, problems: &mut Vec<String>) -> anyhow::Result<Option<Credentials>> {
     let file = root_key_file(data);
     if let Err(error) = std::fs::File::open(&file) {

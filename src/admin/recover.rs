@@ -37,7 +37,7 @@ use crate::start::{DataFolder, inspect, read_only_file_stores};
 
 /// The drives of a store whose metadata is lost.
 pub(super) enum Drives {
-    /// Drives below a data folder, which stays locked meanwhile.
+    /// Drives below a data folder, which stays locked while this value exists.
     Local(DataFolder),
     /// Drives on storage nodes.
     OnNodes(Nodes),
@@ -150,9 +150,9 @@ pub(super) async fn backup_from_drives(
         .with_context(|| format!("can't create {}", to.display()))
 }
 
-/// Creates `TO.partial`, which gets the name `to` when it is finished. The file is locked, so that
-/// another run can tell it from a leftover. If the file system has no locks, the recovery continues
-/// without them.
+/// Creates `TO.partial`, which is renamed to `to` when it is finished. The file is locked, so that
+/// another run can tell it from the leftover of a killed run. If the file system has no locks, the
+/// recovery continues without them.
 pub(super) fn create_output(to: &Path) -> anyhow::Result<NewFile> {
     let partial = to.with_added_extension("partial");
     // This lock serializes runs that start at the same moment.

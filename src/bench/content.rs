@@ -3,8 +3,8 @@
 //!
 //! An object is a 32-byte header (a magic, the length and the key's fingerprint), followed by a
 //! window into one shared, cyclic pattern of pseudo-random bytes. The fingerprint determines where
-//! the window starts. The pattern's length is prime, so swapped blocks are detected at any distance
-//! by which a store might plausibly be off. Bodies are slices of the pattern, so sending needs no
+//! the window starts. The pattern's length is prime, so it never lines up with a store's block
+//! size, and a misplaced block is detected. Bodies are slices of the pattern, so sending needs no
 //! copy and checking needs only a comparison.
 
 use std::collections::VecDeque;

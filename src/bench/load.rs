@@ -59,7 +59,8 @@ pub(crate) struct Outcome {
     pub(crate) stats: Stats,
     /// The time from the first request to the last response.
     pub(crate) elapsed: Duration,
-    /// How many object numbers may have been used.
+    /// Objects are numbered from 0. The run used only numbers below this one, so the cleanup
+    /// deletes that range.
     pub(crate) used_numbers: u64,
 }
 

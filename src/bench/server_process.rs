@@ -110,7 +110,7 @@ impl Process {
         }
     }
 
-    /// Requires permission to trace the process, or the same user.
+    /// Returns `None` unless this user owns the process or may trace it.
     fn written_bytes(&self) -> Option<u64> {
         field(&self.read("io").ok()?, "write_bytes:")
     }

@@ -13,7 +13,7 @@ use holdfast_types::FragmentStore as _;
 /// processes disagree about it for a few seconds, which would look like a partition.
 const REPORT_AFTER: Duration = Duration::from_secs(12);
 
-/// The time since which each such node has been unreachable.
+/// For each node that only this process can't reach, the time at which that was first noticed.
 #[derive(Default)]
 pub(super) struct CutOffNodes(BTreeMap<String, Instant>);
 

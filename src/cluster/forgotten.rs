@@ -88,8 +88,8 @@ pub(super) async fn checked_region(
     Ok(region)
 }
 
-/// Whether `region forget` removed these drives with the process's region, and that region has had
-/// no drives since.
+/// Returns whether these drives were removed by `region forget` along with the process's region,
+/// and that region has had no drives since.
 ///
 /// It compares drive ids and not node names. A new machine may have the name of a removed one, and
 /// a restored database may know only the removed one.

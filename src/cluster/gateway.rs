@@ -32,7 +32,8 @@ use crate::start::Settings;
 pub(super) struct GatewayServer<'a> {
     pub(super) settings: &'a Settings,
     pub(super) cluster: &'a Cluster,
-    /// The gateway's id in the process table. `None` if it started without a database leader.
+    /// The gateway's id in the database's table of processes. `None` if the gateway started while
+    /// PostgreSQL had no leader.
     pub(super) id: Option<Uuid>,
     pub(super) facts: &'a AdminFacts,
     pub(super) nodes: &'a Nodes,

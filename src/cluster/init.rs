@@ -1,7 +1,7 @@
 //! `holdfast cluster init`: plans a cluster and writes a folder for each of its machines.
 //!
-//! The command contacts no machine: [`apply`] installs the folders, and [`recover`] rebuilds a lost one. The output
-//! folder is the only state:
+//! The command contacts no machine: [`apply`] installs the folders, and [`recover`] rebuilds a lost
+//! output folder. The output folder is the only state:
 //!
 //! ```text
 //! plan.toml        machines, drives and layout; later runs add to it

@@ -228,9 +228,9 @@ impl JoinedProcess {
             .await
             .context("can't read the list of storage nodes")?;
         nodes.store.set_own_node(own_node);
-        // Record the nodes' drives that the database does not know. This must precede the marker,
-        // which needs at least one known drive: after a restore, all drives in the backup may have
-        // been replaced.
+        // Record the nodes' drives that the database does not know. This must precede the start of
+        // the marker task, which needs at least one known drive: after a restore, all drives in the
+        // backup may have been replaced.
         DriveSet::adopt_from_nodes(&metadata, &nodes.store, fixed.cluster).await?;
         let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks())
             .with_journal(nodes.store.journal());
@@ -326,8 +326,8 @@ impl JoinedProcess {
         })
     }
 
-    /// Stops the process if another server takes exclusive use of the database, or another database
-    /// claims the drives.
+    /// Stops the process if another server takes exclusive use of the database, or if the drives
+    /// are taken over by another database.
     pub(super) fn stop_on_takeover(&self, stop: &CancellationToken) {
         self.marker.stop_when_refused(stop);
         if let Some(database_lock) = &self.database_lock {
@@ -359,7 +359,8 @@ impl JoinedProcess {
     }
 }
 
-/// Warns of the guarantees that a multi-region cluster lacks with this `[metadata] servers`.
+/// Warns if `[metadata] servers` lacks the entries that a multi-region cluster needs for local
+/// reads, or for checking that commits reach a second region.
 async fn warn_of_servers(
     metadata: &Metadata,
     servers: &[DatabaseServer],
@@ -404,8 +405,8 @@ pub(super) fn address_of(listener: SocketAddr, is_https: bool) -> String {
 /// The gateway components whose state is reported in heartbeats.
 type ReportedParts = (AuditLog, RecentFailure, Arc<Issuers>, Blobs);
 
-/// Sends a heartbeat every few seconds with this process's master keys, and learns which keys are
-/// in use.
+/// Updates this process's rows in the database every few seconds, with its health and the master
+/// keys that it has. Each response says which master keys are in use.
 struct Heartbeat {
     requests: RequestHealth,
     https: Https,

@@ -1,7 +1,8 @@
 //! `holdfast cluster run`: a storage node, a gateway and a worker in one process.
 //!
-//! The node starts first and stops last. It needs no database, so other machines can read its drives while this
-//! process waits for one, and requests in flight keep their drives during a stop. If any role ends, the process ends.
+//! The node starts first, because it needs no database: other machines can read its drives while
+//! this process waits for the database. The node stops last, so that requests in flight can still
+//! use its drives during a shutdown. If any role ends, the process ends.
 
 use std::time::Duration;
 
@@ -51,7 +52,8 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
     served
 }
 
-/// Puts all three roles into one region, which is returned, and the gateway into the node's zone by default.
+/// Returns the one region of all three roles, and sets it in `settings`. The gateway's zone
+/// defaults to the node's zone.
 fn resolve_region_and_zone(settings: &mut Settings) -> anyhow::Result<Region> {
     let (node, requested) = (&settings.storage_node, &mut settings.requested);
     let configured = node.region_with(requested.region.as_ref())?;
@@ -97,8 +99,9 @@ fn is_transient(error: &OpenError) -> bool {
 
 /// PostgreSQL's SQLSTATE for a wrong password.
 const INVALID_PASSWORD: &str = "28P01";
-/// How long the stopping node waits for other machines' transfers. This wait comes after those of
-/// the gateway and the worker, and their sum must stay below the service's `TimeoutStopSec`.
+/// How long the stopping node waits for other machines' transfers. This wait follows the shutdown
+/// waits of the gateway and the worker, and their sum must stay below the service's
+/// `TimeoutStopSec`.
 const NODE_STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

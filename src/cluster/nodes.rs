@@ -25,8 +25,8 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Polls the nodes once, so that requests find drives, and then every second. `zone` is this
-    /// process's zone, if it has one.
+    /// Polls the nodes once (`RemoteStore::look`), so that the first requests find drives, and then
+    /// starts the background tasks. `zone` is this process's zone, if it has one.
     pub(super) async fn start(
         metadata: &Metadata,
         peers: PeerIdentity,

@@ -17,7 +17,8 @@ use holdfast_net::peers::{Peer, PeerCertificate, PeerIdentity, PeerRole};
 use holdfast_remote::{Member, RemoteStore};
 use tokio::sync::watch;
 
-/// Renewal requests: each holder, such as `gateway/g1`, with its certificate chain.
+/// Renewal requests: the name of each requesting process, such as `gateway/g1`, with its
+/// certificate chain.
 pub(super) type Requests = BTreeSet<(String, String)>;
 
 /// The renewal loop of a gateway or worker.
@@ -44,7 +45,7 @@ impl Renewal {
         }
     }
 
-    /// Renews all certificates that are due. Returns the error for each holder whose renewal
+    /// Renews all certificates that are due. Returns the error for each process whose renewal
     /// failed.
     async fn pass(&self, requests: Requests) -> BTreeMap<String, String> {
         let Some(own) = self.peers.certificate_status() else {
@@ -161,8 +162,9 @@ pub(super) fn is_expired(peers: &PeerIdentity) -> bool {
     peers.certificate_seconds_left() == Some(0)
 }
 
-/// Delays the start of a process with an expired certificate, which would fail its first requests. Returns whether it
-/// was renewed. Otherwise the process starts anyway, so that its status can name the cause.
+/// Delays the start of a process with an expired certificate, whose first requests would fail.
+/// Returns whether the certificate was renewed in time. If not, the process starts anyway, so that
+/// its status can name the cause.
 pub(super) async fn wait_while_expired(peers: &PeerIdentity) -> bool {
     tracing::warn!("the peer certificate has expired: waiting for a worker to renew it");
     let renewed = async {

@@ -2,7 +2,10 @@
 //! leaving it.
 //!
 //! It binds the listeners, joins (`joined`), starts the roles (`crate::roles`) and serves. A
-//! process that may have to wait for its database goes through `waiting` first.
+//! process that may have to wait for its database goes through `waiting` first. The `marker` is the
+//! task that records the database's identity and progress (its `marks`) on the drives, so that a
+//! replaced or rolled-back database is detected. A `forgotten` region is one that was given up with
+//! `region forget`.
 
 use std::io;
 use std::net::SocketAddr;

@@ -44,9 +44,10 @@ pub(super) struct StandbyGateway {
 pub(super) struct StandbyChecks<'a> {
     settings: &'a Settings,
     own_drives: Option<&'a [DriveId]>,
-    /// A handle whose queries fail once the standby has restarted.
+    /// A metadata handle for the standby. Its queries fail once the standby has restarted.
     standby: Metadata,
-    /// Checks that the drives still belong to the standby's database.
+    /// Compares the database identity that is recorded on the drives with the standby's, to check
+    /// that the drives still belong to this database.
     marker: Marker,
 }
 

@@ -193,7 +193,8 @@ impl DatabaseWait<'_> {
         }
     }
 
-    /// Serves the admin listener until the returned token is cancelled.
+    /// Serves the admin listener with a status that reports the wait, until the returned token is
+    /// cancelled.
     fn serve_wait_status(
         &self,
         interim: &InterimServices,

@@ -115,7 +115,8 @@ impl KmsConfig {
         }
     }
 
-    /// Lets requests name MinIO's static key, unless a key service is configured or the name is not valid here.
+    /// Makes MinIO's static key the key service and the default key. Does nothing if a key service
+    /// is configured, or if the key's name is not a valid KMS key name in Holdfast.
     pub(crate) fn use_minio_key_by_default(&mut self, key: &StaticKey) {
         if path_if_set(&self.key_file).is_none()
             && self.vault_url.trim().is_empty()

@@ -31,7 +31,7 @@ pub struct PeerCertificate {
     pub begins: i64,
     /// The last second of the validity period, in seconds since 1970.
     pub ends: i64,
-    /// The issuer, according to the issuer's name.
+    /// The kind of issuer, as derived from the issuer's name.
     pub signer: Signer,
 }
 

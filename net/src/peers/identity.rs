@@ -1,8 +1,8 @@
 //! The identity of this process in its cluster.
 //!
-//! It signs or opens connections to other processes (*peers*), and authenticates their requests.
-//! Its *proof* is the configured method: a certificate, a shared secret, or nothing, in which case
-//! only clients on this machine are admitted.
+//! The identity signs requests or opens TLS connections to other processes (*peers*), and
+//! authenticates their requests. `Proof` is the configured authentication method: a certificate, a
+//! shared secret, or none. With none, only clients on this machine are admitted.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -105,7 +105,8 @@ impl PeerIdentity {
         Self(Arc::new(Identity { proof, refusals }), Expiry::Enforced)
     }
 
-    /// The same identity, whose [`wire`](Self::wire) also accepts a node with an expired certificate.
+    /// Returns a clone for certificate renewal, whose [`wire`](Self::wire) also accepts a node with
+    /// an expired certificate.
     #[must_use]
     pub fn for_renewal(&self) -> Self {
         Self(Arc::clone(&self.0), Expiry::Ignored)
@@ -159,7 +160,8 @@ impl PeerIdentity {
         }
     }
 
-    /// Mutual TLS to the admin listener of a gateway or worker. `None` without a peer certificate.
+    /// Returns a mutual TLS transport to the admin listener of a gateway or worker, or `None` if
+    /// this process has no peer certificate.
     pub fn admin_wire(&self) -> Option<Wire> {
         match &self.0.proof {
             Proof::Tls(proof) => proof

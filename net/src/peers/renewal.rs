@@ -37,7 +37,8 @@ pub struct CertificateStatus {
     pub wants_renewal: bool,
     /// Whether this process can renew certificates.
     pub has_renewer: bool,
-    /// Its root, if that is from `holdfast admin certs`.
+    /// The certificate of the root authority that issued it, if `holdfast admin certs` created that
+    /// root.
     pub authority: Option<PeerCertificate>,
 }
 

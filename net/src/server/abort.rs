@@ -1,7 +1,8 @@
 //! Why the HTTP server refused a request or cut it off: the `reason` of its log line and of its
 //! metric.
 
-/// Why a request was refused or cut off. A service names the reason of its own refusal by putting one into the response's extensions.
+/// Why a request was refused or cut off. A service that refuses a request itself puts an
+/// `AbortReason` into the response's extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AbortReason {
     /// The limit of connections was reached, and none was idle.

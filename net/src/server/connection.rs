@@ -97,8 +97,8 @@ impl<S: HttpService> Shared<S> {
                 .is_ok_and(|permit| activity.kept_buffer.set(permit).is_ok())
     }
 
-    /// Takes the slots for a request. If there are none, a service with a reserve may still get the
-    /// request from that reserve.
+    /// Takes the slots for a request. If none is free, the request may still be admitted from the
+    /// reserve (a few extra slots beyond the limits), provided that the service uses it.
     fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<RequestSlots, AbortReason> {
         let (_slots, admission) = match self.take_slots(head, client) {
             Ok(slots) => (Some(slots), S::RESERVES.then(Admission::default)),

@@ -168,7 +168,7 @@ impl Exchange {
         self.aborted(AbortReason::ServerError);
     }
 
-    /// Notes why the request is refused or cut off. The first reason counts.
+    /// Records why the request is refused or cut off. Only the first reason is kept.
     pub(super) fn aborted(&mut self, reason: AbortReason) {
         self.abort_reason.get_or_insert(reason);
     }

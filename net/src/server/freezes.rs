@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 const TICK: Duration = Duration::from_millis(250);
-/// A longer time without a tick is a freeze.
+/// A gap between ticks that is longer than this counts as a freeze.
 const MIN_FREEZE: Duration = Duration::from_secs(1);
 /// How long a process takes to read the requests that arrived while it was frozen.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
@@ -45,7 +45,8 @@ static STARTED: LazyLock<std::time::Instant> = LazyLock::new(|| {
     std::time::Instant::now()
 });
 
-/// An extension of a request that is read just after a freeze: when it reached this machine.
+/// The time at which a request reached this machine. It is a request extension, set only on
+/// requests that are read just after a freeze.
 #[derive(Debug, Clone, Copy)]
 pub struct ArrivedAt(pub Instant);
 

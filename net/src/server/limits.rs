@@ -185,13 +185,14 @@ pub(super) const SHORT_BODY_BYTES: u64 = 64 << 10;
 
 /// HTTP/2: maximum number of concurrent requests on a connection.
 pub(super) const H2_MAX_STREAMS: u32 = 128;
-/// HTTP/2: the streams of a connection that don't count towards [`Limits::max_streams`].
+/// HTTP/2: the number of streams that each connection may have without counting towards
+/// [`Limits::max_streams`].
 pub(super) const H2_OWN_STREAMS: usize = 2;
 /// HTTP/2: the flow-control windows of a stream and of a connection, in multiples of
 /// [`Limits::buffer_bytes`].
 pub(super) const H2_STREAM_WINDOW_BUFFERS: u32 = 2;
 pub(super) const H2_CONNECTION_WINDOW_BUFFERS: u32 = 8;
-/// HTTP/2: the unsent response bytes that a stream may buffer, which is one block.
+/// HTTP/2: the unsent response bytes that a stream may buffer, which is one block of object data.
 pub(super) const H2_SEND_BUFFER_BYTES: usize = 128 << 10;
 /// HTTP/2: the size of the pieces of a response. A client that reads [`MIN_RESPONSE_BYTES_PER_SEC`]
 /// takes one every 32 s, well within the timeout of 60 s.

@@ -121,15 +121,16 @@ fn names_another_client(hops: &[forwarded::Hop], client: Peer) -> bool {
         .any(|hop| hop.address.is_none_or(|it| it.ip().to_canonical() != own))
 }
 
-/// An extension of a request that a proxy has forwarded without being trusted to name the client. The request's
-/// `SocketAddr` is then the proxy's, and must not give any right.
+/// A request extension that marks the client's address as unknown: the request came through a proxy
+/// that is not trusted to report that address. The request's `SocketAddr` is then the proxy's, and
+/// must not be used to grant any right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnknownClient {
     proxy: IpAddr,
 }
 
 impl UnknownClient {
-    /// A client of this proxy.
+    /// Returns the marker for an unknown client behind `proxy`.
     pub const fn behind(proxy: IpAddr) -> Self {
         Self {
             proxy: proxy.to_canonical(),

@@ -104,7 +104,8 @@ pub trait HttpService: Send + Sync + 'static {
     /// At which level requests are logged.
     const LOG_LEVEL: Level = Level::INFO;
 
-    /// Whether requests carry a [`super::Splicer`] where the connection allows it.
+    /// Whether requests carry a [`super::Splicer`], for zero-copy responses, where the connection
+    /// allows it.
     const SPLICES: bool = false;
 
     /// Whether HTTP/1 responses spell header names as AWS does, instead of in lower case.

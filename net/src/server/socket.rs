@@ -113,8 +113,9 @@ impl Socket {
         SockRef::from(&*self.stream).shutdown(Shutdown::Write)
     }
 
-    /// A read that does not fill `buf` has emptied the socket. Clearing the readiness then saves the system call that
-    /// would find it empty. tokio's own `poll_read` does the same, but needs the stream for itself.
+    /// Reads without blocking. A read that does not fill `buf` has emptied the socket, so this
+    /// clears the readiness, which saves the system call that would find the socket empty. tokio's
+    /// own `poll_read` does the same, but needs exclusive access to the stream.
     fn try_read(&self, buf: &mut ReadBuf<'_>) -> io::Result<()> {
         let mut is_drained = false;
         let read = self.stream.try_io(Interest::READABLE, || {

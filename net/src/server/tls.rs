@@ -6,8 +6,8 @@
 //! with a warning. Open connections keep their pair. The files are compared by content, because
 //! renewal tools swap symlinks, preserve modification times or write twice.
 //!
-//! A pair whose file also has its issuer's key is renewed in memory, at startup and whenever half
-//! of its lifetime is over.
+//! If the key file also holds the issuer's certificate and key, the pair is renewed in memory
+//! whenever half of its lifetime is over. This is also checked at startup.
 
 mod pair;
 
@@ -145,7 +145,8 @@ impl Tls {
         })
     }
 
-    /// Also serves these pairs, each for its own host names. An unusable one causes a warning.
+    /// Adds further certificates, each served for its own host names (SNI). An unusable one is
+    /// skipped with a warning.
     #[must_use]
     pub fn with_more(mut self, pairs: Vec<TlsFiles>) -> Self {
         let loaded = pairs.into_iter().flat_map(|files| {
@@ -239,7 +240,8 @@ impl Tls {
         both.is_some_and(|(served, it)| Arc::ptr_eq(&served, &it.pair))
     }
 
-    /// Returns the replacement that was most recently passed to [`Self::replace`].
+    /// Returns the operator's override of the configured files, as most recently passed to
+    /// [`Self::replace`].
     pub fn replacement(&self) -> Option<Replacement> {
         self.reloadable.as_ref()?.replacement()
     }

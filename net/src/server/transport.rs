@@ -22,7 +22,8 @@ use crate::wire::TLS_WRITE_BYTES;
 /// How clients reach a listener. By default: plain HTTP, from the address that connects.
 #[derive(Debug, Clone, Default)]
 pub struct Transport {
-    /// With it the listener speaks only HTTPS, unless it is from [`Tls::beside_plain`].
+    /// The TLS configuration. If it is set, the listener accepts only HTTPS, except that one from
+    /// [`Tls::beside_plain`] also accepts plain HTTP.
     pub tls: Option<Tls>,
     /// Which proxies are in front.
     pub proxies: Proxies,
@@ -50,7 +51,7 @@ impl Scheme {
 /// The client's address and scheme, for a connection or a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Peer {
-    /// The client, or a proxy that does not name it.
+    /// The client's address, or the proxy's if the proxy does not report the client.
     pub(super) address: SocketAddr,
     pub(super) scheme: Scheme,
 }

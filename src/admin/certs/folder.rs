@@ -207,9 +207,9 @@ impl CertsFolder {
         write(&files.cert, &issued.certificate, PUBLIC)
     }
 
-    /// Returns a certificate's serial number and those of the certificates that it replaced. All of
-    /// them must be revoked together, because a machine that never received the newer files still
-    /// uses an older certificate, and has it renewed.
+    /// Returns a certificate's serial number and the serial numbers of the certificates that it
+    /// replaced. All of them must be revoked together, because a machine that never received the
+    /// newer files still uses an older certificate, which the workers keep renewing.
     fn with_predecessors(&self, serial: String) -> anyhow::Result<Vec<String>> {
         let (mut serials, replaced) = (vec![serial], self.read(REPLACED)?.unwrap_or_default());
         // The newest line comes first.

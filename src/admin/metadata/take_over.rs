@@ -1,5 +1,5 @@
 //! `holdfast admin metadata claim-drives`: assigns the drives to a database that they currently
-//! reject.
+//! reject, because it is older than the one that last used them, or a different one.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(crate) struct TakeOverArgs {
 
 pub(super) async fn run(TakeOverArgs { url }: TakeOverArgs) -> anyhow::Result<()> {
     let config = MetadataConfig::new(url.secret().to_owned());
-    // The region matters only for queries about placements.
+    // Any region will do: it matters only for queries about the location of fragments.
     let region = Region::parse(DEFAULT_REGION)?;
     let opened = Metadata::open(&config, region, Arc::new(SystemClock)).await;
     let metadata = opened.map_err(|error| anyhow!("{url}: {error}"))?;

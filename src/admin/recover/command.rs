@@ -168,8 +168,8 @@ fn choose_point<'p>(
         });
     }
     let has_chosen = args.latest || args.id.is_some() || args.until.is_some();
-    // A restore point needs no choice if the operator has confirmed the loss of rows, or caused it
-    // with `restore` or `claim-drives`.
+    // A restore point needs no choice if the operator has confirmed the loss of rows (the point is
+    // then no longer open), or caused the loss with `restore` or `claim-drives`.
     let is_decided = |it: &RestorePoint| !it.is_open || it.cause == Cause::Replaced;
     if has_chosen || points.iter().all(is_decided) {
         return Ok(None);
@@ -234,7 +234,8 @@ async fn from_journal(
         .with_context(|| format!("can't create {}", to.display()))
 }
 
-/// Recovers the journal's newest state if it is later than `recovered`, so that the restore keeps its revocations.
+/// Recovers the journal's newest state if it is later than `recovered`. The restore reads that
+/// state to learn which keys and rights were revoked in the meantime.
 async fn recover_newest(
     files: &dyn JournalStore,
     survey: Survey,
@@ -258,8 +259,8 @@ async fn recover_newest(
     Ok(new.finish()?)
 }
 
-/// Warns if some nodes were not read. If all drives with the end of the journal are missing, no gap
-/// reveals that.
+/// Warns if some storage nodes were not read. They may hold the only copies of the journal's last
+/// files, and a missing end leaves no gap that would be noticed.
 fn warn_of_unread_nodes(drives: &Drives, info: &ImageInfo) {
     let recorded = info
         .tables

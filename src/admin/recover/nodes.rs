@@ -54,8 +54,8 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Connects to the named nodes. Returns `None` if none is named, in which case the drives are
-    /// below a data folder.
+    /// Connects to the named nodes, and queries each for its drives and their state. Returns `None`
+    /// if no node is named, in which case the drives are below a data folder.
     pub(crate) async fn connect(args: &NodesArgs) -> anyhow::Result<Option<Self>> {
         let mut nodes: Vec<Member> = args.nodes.iter().map(|node| node.0.clone()).collect();
         if let Some(file) = &args.cluster_file {

@@ -159,11 +159,12 @@ impl<'a> Run<'a> {
                 || targets.iter().any(Target::is_installed),
             "no machine is installed, so there is no database to join: add --new-database"
         );
-        // A machine that the last run broke comes first: if the change is still faulty, the run
-        // stops there and breaks no other. Next come machines that are down or have missed a
-        // change, because the others may not restart without them. Database servers come before
-        // other machines, because after a manual failover the surviving server must learn of the
-        // new servers before they learn of it.
+        // Order of installation. A machine that the last run broke comes first: if the change is
+        // still faulty, the run stops there and breaks no other machine. Next come machines that
+        // are down or have missed a change, because the other machines are not allowed to restart
+        // while these are missing. Database servers come before other machines, because after a
+        // manual failover the surviving server must learn of the new servers before they learn of
+        // it.
         targets.sort_by_key(|it| {
             let is_up = it.is_running() || it.machine.is_witness();
             (
@@ -314,7 +315,8 @@ impl<'a> Run<'a> {
         has_changed && !self.awaits_restore()
     }
 
-    /// Each region adds its own nodes, and the first region adds the other regions.
+    /// Applies the cluster file from one node of each region. Each region adds its own nodes, and
+    /// the first region also adds the other regions.
     fn apply_cluster_file(&self) -> anyhow::Result<()> {
         // Invalidate the record of the earlier plan first, in case this run stops halfway.
         for target in self.targets.iter().filter(|it| it.is_node(self.plan)) {
@@ -342,9 +344,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Checks that all machines serve, and records the plan as applied. It is not recorded while a
-    /// machine is skipped or has unmerged files, because that machine may still need the cluster
-    /// file.
+    /// Checks that all machines serve, and records the plan as applied. The plan is not recorded
+    /// while a machine is skipped or has unmerged files (local edits that conflict with the plan),
+    /// because that machine may still need the cluster file.
     fn record_applied(&self) -> anyhow::Result<()> {
         let is_complete = self.skipped_machines().is_empty()
             && self
@@ -385,7 +387,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Polls until `obstacle` returns `None`. Returns the last obstacle on timeout.
+    /// Polls until `obstacle` returns `None` instead of a reason to keep waiting. Returns the last
+    /// reason on timeout.
     fn wait(
         &self,
         mut obstacle: impl FnMut() -> anyhow::Result<Option<String>>,

@@ -209,8 +209,8 @@ pub(super) fn url(plan: &Plan, secrets: &DatabaseSecrets) -> String {
 }
 
 /// Returns `url` with the planned servers as its hosts, and with the revision of that list in
-/// `application_name`. A joining server reads the names of the connections to check that all
-/// machines know about it.
+/// `application_name`. A joining server reads the application names of the open connections, to
+/// check that all machines already have it in their URL.
 pub(super) fn with_servers(url: &str, plan: &Plan) -> Option<String> {
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let (user, rest) = address.rsplit_once('@')?;

@@ -55,7 +55,8 @@ pub(super) struct Edge {
     /// Whether HTTPS uses the cluster's own authority.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     own_https: bool,
-    /// The time of the last `--own-https`, which overrides an earlier `admin https set`.
+    /// The time at which `--own-https` was last given. The cluster's own certificates then override
+    /// any certificate that `admin https set` installed before that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     own_https_ms: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -68,8 +69,8 @@ pub(super) struct Edge {
     pem: Option<String>,
     #[serde(skip)]
     own: Option<OwnAuthority>,
-    /// A name from the certificate, if the certificate does not cover the first machine's IP
-    /// address.
+    /// A DNS name from the user's certificate, for the clients' endpoint URL. It is set only if the
+    /// certificate does not cover the first machine's IP address.
     #[serde(skip)]
     certified_name: Option<String>,
 }
@@ -299,7 +300,8 @@ pub(super) fn endpoint(plan: &Plan) -> String {
     format!("{}://{host}:9000", scheme(edge.https))
 }
 
-/// Returns a warning for the proposal if clients of the saved plan must change their protocol.
+/// Returns a warning for the printed proposal, if the new plan forces existing clients to change
+/// their protocol or the authority that they trust.
 pub(super) fn warning(plan: &Plan, saved: Option<&Plan>) -> &'static str {
     let protocol = |it: &Plan| (it.edge.https, it.edge.own_https);
     match protocol(plan) {

@@ -2,7 +2,8 @@
 //! install scripts.
 //!
 //! Below that folder, a file has the path that `install.sh` gives it on the machine. The *cluster
-//! file* lists the nodes, regions and policies for `holdfast admin apply`.
+//! file* lists the nodes, regions and policies for `holdfast admin apply`. `edge` has the settings
+//! by which clients reach the cluster: HTTPS and the shared S3 address.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -36,8 +37,8 @@ impl Files {
     /// Writes the files, and returns whether the machine must be reinstalled.
     ///
     /// Changes to three files don't count. The cluster file is applied from one machine only. The
-    /// copy of the plan is not a setting. A change of [`MEMBERSHIP`] also shows in other files,
-    /// unless it only adds a node.
+    /// copy of the plan is not a setting. A change of [`MEMBERSHIP`] (the list of database servers)
+    /// also shows in other files, unless it only adds a node.
     fn write(&self, folder: &Path) -> anyhow::Result<bool> {
         let mut is_changed = false;
         for (path, text) in &self.0 {

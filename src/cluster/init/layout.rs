@@ -1,9 +1,10 @@
 //! Proposes a layout for a set of machines, and reports which failures it survives.
 //!
-//! The results come from [`WhatIf`], which runs the real placement code and also serves `admin
-//! policy check`. The policy protects nodes or zones: an acknowledged write must survive the loss
-//! of any one of them. Drive sizes are unknown here, so all drives count as equal. A *layout* is
-//! `K+M` (erasure coding with K data and M parity fragments) or `copies:N`.
+//! The results come from [`WhatIf`], a failure simulation that runs the real placement code and
+//! also serves `admin policy check`. The storage policy protects either nodes or zones: an
+//! acknowledged write must survive the loss of any one of them. Drive sizes are unknown here, so
+//! all drives count as equal. A *layout* is `K+M` (erasure coding with K data and M parity
+//! fragments) or `copies:N`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +24,8 @@ const CANDIDATES: [&str; 9] = [
     "8+3", "6+3", "4+2", "5+3", "3+2", "4+3", "3+3", "2+2", "copies:3",
 ];
 
-/// The layout for three zones. With one zone down, it still has a fragment more than a read needs,
-/// which the cheaper 6+3 does not.
+/// The layout for three zones. With one zone down, it still has one more fragment than a read
+/// needs. The cheaper 6+3 would have none to spare.
 const THREE_ZONE_LAYOUT: &str = "7+5";
 
 /// The assumed size of every drive. It is divisible by every fragment count up to 12, so that
@@ -176,7 +177,8 @@ impl<'a> Topology<'a> {
         room(&nodes, layout, self.protect)
     }
 
-    /// Returns the cases for large objects and for small objects, which are stored as copies.
+    /// Returns two simulations: one for large objects, and one for small objects, which are stored
+    /// as copies.
     fn cases(&self, layout: Layout) -> [WhatIf<'_>; 2] {
         [layout, SizeRule::new(layout).layout_for(1)].map(|layout| WhatIf {
             drives: &self.drives,

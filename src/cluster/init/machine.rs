@@ -11,8 +11,8 @@ use holdfast_net::peers::{Peer, PeerRole};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
-/// The one zone that all machines share if none is given. The data of an offline zone is repaired
-/// only after a day, so a zone for each machine would delay every repair.
+/// The one zone that all machines share if none is given. Repair waits a day before it rebuilds the
+/// data of an offline zone, so a zone for each machine would delay every repair.
 pub(super) const DEFAULT_ZONE: &str = "default";
 
 /// The site of a witness. No region may have this name.

@@ -25,8 +25,8 @@ use crate::config::layout_text;
 pub(super) struct Plan {
     /// The cluster's id, which lets a machine reject the folder of another cluster.
     pub(super) id: Uuid,
-    /// The region in which the cluster is created. Clients of every region may sign their requests
-    /// for it.
+    /// The region in which the cluster is created. Clients of every region may use its name as the
+    /// signing region.
     pub(super) region: Region,
     /// The preferred region for the database's leader, from `--leader`.
     pub(super) leader: Option<Region>,

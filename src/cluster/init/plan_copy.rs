@@ -6,8 +6,8 @@
 //! machine already has. No copy has a root authority's key.
 //!
 //! The *history* lists a digest of each state of the folder, oldest first. A folder may change a
-//! machine only if its history extends that of the machine's copy. An old backup or a second
-//! operator's folder therefore can't undo a change.
+//! machine only if the folder's history extends the history in the machine's copy. An old backup or
+//! a second operator's folder therefore can't undo a change.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -74,7 +74,7 @@ struct Source {
     name: String,
     copy: PlanCopy,
     /// This and the following fields are the files in use on the machine, which may have been
-    /// edited. A witness has none.
+    /// edited. They are empty for a witness (a machine that runs only the database).
     environment: String,
     authorities: String,
     revoked: String,
@@ -134,7 +134,8 @@ fn collect(ssh: &Ssh, destination: &str) -> anyhow::Result<Vec<Source>> {
     }
 }
 
-/// Takes each file from the newest copy that has it, and the keys from the files in use.
+/// Writes the folder. Each file comes from the newest copy that has it. The root key and the master
+/// keys come from the files that the machines actually use.
 fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
     let (newest, files) = (
         &sources[0].copy,

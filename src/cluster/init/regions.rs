@@ -108,7 +108,8 @@ pub(super) fn check(machines: &[Machine]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The layout of the first region, and those of other regions that differ from it. A region keeps its saved layout.
+/// Returns the layout of the first region, and the layouts of the other regions that differ from
+/// it. A region keeps its saved layout unless `args` gives it a new one.
 pub(super) fn layouts(
     machines: &[Machine],
     protect: FailureDomain,

@@ -284,8 +284,8 @@ pub(super) fn next_steps(
             "  scp -r {folder} {host}: && ssh -t {address} sudo {name}/install.sh\n"
         ));
     }
-    // Print the `--finish` step for any former server, not only for those that this run removes.
-    // The servers that an earlier run took out may not have left yet.
+    // Print the `--finish` step for any former database server, not only for the servers that this
+    // run removes. A server that an earlier run removed may not have left the database yet.
     let changes = &plan.server_changes;
     let servers_change = saved.is_some_and(|it| it.server_changes.revision != changes.revision);
     let must_finish = servers_change && !changes.former.is_empty();

@@ -21,7 +21,7 @@ pub(super) struct Secrets {
     /// The text of `/etc/holdfast/environment`.
     pub(super) environment: String,
     pub(super) certs: CertsFolder,
-    /// `None` with `--database`.
+    /// `None` if the cluster uses the operator's own database (`--database`).
     pub(super) database: Option<DatabaseSecrets>,
 }
 
@@ -170,7 +170,8 @@ pub(super) fn check_unused(out: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads a secret that is never created again. Editors may have added a BOM or CRLF.
+/// Reads a secret that is never created again, and fails if its file is missing. Tolerates a BOM or
+/// CRLF that an editor may have added.
 pub(super) fn read_existing(file: &Path) -> anyhow::Result<String> {
     let Some(text) = read(file)? else {
         bail!(

@@ -134,7 +134,8 @@ impl Plan {
         self.leader.as_ref().unwrap_or_else(|| self.regions()[0])
     }
 
-    /// Patroni's `failover_priority`. A witness must be able to lead, because it may have the only copy of a commit.
+    /// Returns Patroni's `failover_priority`. Even a witness gets more than 0, because it may have
+    /// the only surviving copy of a commit and must then be able to become the leader.
     pub(super) fn priority(&self, machine: &Machine) -> u8 {
         if machine.is_witness() || !machine.database {
             1

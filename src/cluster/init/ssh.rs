@@ -62,7 +62,8 @@ pub(super) struct Installation {
     pub(super) is_broken: bool,
     /// The digest of the nodes, drives and layout that `cluster apply` last applied.
     pub(super) applied_digest: Option<String>,
-    /// A machine's folder that was copied to the user's home by hand.
+    /// The path of the machine's installation folder, if an operator copied it to their home folder
+    /// by hand and left it there.
     pub(super) leftover_folder: Option<String>,
     copy: String,
 }
@@ -78,7 +79,8 @@ impl Ssh {
         })
     }
 
-    /// `login` is empty, or `USER@`.
+    /// Logs in to a machine by its name or else its address, and becomes root. `login` is empty, or
+    /// `USER@`.
     pub(super) fn connect_to(&self, login: &str, machine: &Machine) -> anyhow::Result<Host<'_>> {
         let (address, mut failures) = (machine.address.to_string(), Vec::new());
         for host in [&machine.name, &address] {
@@ -259,7 +261,8 @@ impl Drop for Host<'_> {
 }
 
 impl Installation {
-    /// `None` if the machine was last installed from the folder of a release before 0.20.0.
+    /// Returns the machine's copy of the cluster's plan. `None` if the machine was last installed
+    /// from the folder of a release before 0.20.0.
     pub(super) fn copy(&self) -> anyhow::Result<Option<PlanCopy>> {
         (!self.copy.is_empty())
             .then(|| PlanCopy::parse(&self.copy))

@@ -1,7 +1,9 @@
-//! The connections of a [`DirectPool`](super::DirectPool): which request gets which, and when new ones are opened.
+//! The connections of a [`DirectPool`](super::DirectPool): how they are assigned to requests, and
+//! when new ones are opened.
 //!
-//! Requests that find no idle connection queue, and the oldest gets the next one that is returned or opened. If each waited
-//! for its own handshake, later requests would overtake it on returned connections, and a download would stall behind it.
+//! A request that finds no idle connection waits in a queue. The oldest waiter gets the next
+//! connection that is returned or opened. If each request waited for its own handshake, later
+//! requests would overtake it on returned connections, and a download would stall behind it.
 //!
 //! A handshake takes two round trips, and a transfer from a distant server multiplies its number of
 //! parallel requests every few round trips. So spare connections are opened before a request needs

@@ -14,7 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::Limits;
 use crate::server::abort::AbortReason;
 
-/// The reserve is this fraction of the limits, and one caller gets this fraction of the reserve.
+/// The reserve is the smaller of the request and write limits, divided by `RESERVE_DIVISOR`. One
+/// caller gets the reserve divided by `CALLER_DIVISOR`.
 const RESERVE_DIVISOR: usize = 8;
 const CALLER_DIVISOR: usize = 4;
 
@@ -43,8 +44,9 @@ impl Reserve {
     }
 }
 
-/// A request extension for services with [`RESERVES`](crate::server::HttpService::RESERVES). It lives until
-/// the response has been sent.
+/// Lets a service count a request for its caller, and tells whether the request came from the
+/// reserve. It is a request extension for services with
+/// [`RESERVES`](crate::server::HttpService::RESERVES), and lives until the response has been sent.
 #[derive(Debug, Clone, Default)]
 pub struct Admission(Arc<State>);
 
@@ -61,7 +63,8 @@ impl Admission {
     /// whose reference count is thus the number of that caller's requests in progress.
     ///
     /// # Errors
-    /// The limit that the request exceeds, if its caller has more than a few requests in progress.
+    /// The exceeded limit, if the request came from the reserve and its caller has more than its
+    /// share of requests in progress.
     pub fn claim(&self, counter: Arc<()>) -> Result<(), AbortReason> {
         let counter = self.0.caller.get_or_init(|| counter);
         match &self.0.beyond_limit {

@@ -80,7 +80,8 @@ pub(super) fn x_forwarded_proto(headers: &HeaderMap) -> Option<Scheme> {
     scheme(last.to_str().ok()?.rsplit(',').next()?.trim())
 }
 
-/// `192.0.2.1`, `192.0.2.1:80`, `2001:db8::1`, `[2001:db8::1]`, `[2001:db8::1]:80`.
+/// Parses an address in one of these forms: `192.0.2.1`, `192.0.2.1:80`, `2001:db8::1`,
+/// `[2001:db8::1]`, `[2001:db8::1]:80`.
 fn node(text: &str) -> Option<SocketAddr> {
     if let Ok(address) = text.parse() {
         return Some(address);

@@ -29,7 +29,8 @@ pub struct TlsPair {
     pem: Zeroizing<String>,
     /// The issuer, if its certificate and key follow those of the pair in the file.
     issuer: Option<Arc<Authority>>,
-    /// When the operator chose the pair, if its text says so in a first line `set-ms NUMBER`. PEM readers skip that line.
+    /// When the operator chose the pair, if the PEM text records that in a first line `set-ms
+    /// NUMBER`. PEM readers skip that line.
     pub set_ms: Option<u64>,
 }
 
@@ -97,7 +98,8 @@ impl TlsPair {
         self.issuer.is_some()
     }
 
-    /// A new pair for the same hosts, if this one renews itself and is not in the first half of its lifetime.
+    /// Returns a new pair for the same hosts, if this pair has its issuer's key and `now_ms` is
+    /// outside the first half of its lifetime.
     pub(super) fn renewed(&self, now_ms: u64) -> Result<Option<Self>, TlsError> {
         let is_fresh = (self.begins_ms..self.begins_ms.midpoint(self.ends_ms)).contains(&now_ms);
         let Some(issuer) = self.issuer.as_ref().filter(|_| !is_fresh) else {

@@ -18,7 +18,8 @@ impl CertsFolder {
         Ok((self.trusted_roots(&authority)?, self.revoked()?))
     }
 
-    /// Fills an empty folder from the machines' trusted authorities and revocations.
+    /// Initializes an empty folder with a new authority. `trusted_roots` and `revoked` are the
+    /// files that the machines currently use.
     pub(crate) fn replace_lost_authority(
         &self,
         trusted_roots: &str,

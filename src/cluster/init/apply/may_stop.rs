@@ -114,9 +114,9 @@ impl Run<'_> {
     }
 
     /// Fails if a machine or drive that was removed from the plan is still in use. Applying the
-    /// plan would cut it off: that revokes a removed machine's certificates, and takes a removed
-    /// drive out of its node's settings. The drives of a stopped machine count as in use, because
-    /// they may be intact.
+    /// plan would cut it off, because that revokes a removed machine's certificates, and takes a
+    /// removed drive out of its node's settings. The drives of a stopped machine count as in use,
+    /// because they may be intact.
     pub(super) fn check_removals(&self) -> anyhow::Result<()> {
         let earlier = self.targets.iter().flat_map(|it| &it.earlier_machines);
         let removed = BTreeSet::from_iter(

@@ -77,8 +77,8 @@ pub(super) fn add_files(plan: &Plan, machine: &Machine, files: &mut Files) {
         include_str!("../templates/check-haproxy.sh"),
     );
     // In keepalived, a standby with a lower priority waits longer before it takes the address.
-    // Spread the priorities, so that two machines don't take it at once: those of adjacent IP
-    // addresses differ by 37.
+    // Spread the priorities, so that two machines don't take it at once. The priorities of machines
+    // with adjacent IP addresses differ by 37.
     let priority = 1 + u32::from(last_byte(machine.address)) * 37 % 254;
     let keepalived = include_str!("../templates/keepalived.conf")
         .replace("@ROUTER_ID@", &last_byte(ip).max(1).to_string())

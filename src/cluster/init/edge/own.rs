@@ -91,9 +91,10 @@ impl OwnAuthority {
         write_if_changed(&out.join(ISSUER), &self.issuer, PRIVATE)
     }
 
-    /// Returns a machine's certificate and key, followed by the issuer's. The content of `file` is
-    /// kept if it has the same issuer, hosts and `set_ms`. That holds even if the certificate has
-    /// expired, because the machine renews it itself.
+    /// Returns a machine's certificate and key, followed by the issuer's. `set_ms` is the time at
+    /// which the operator chose `--own-https`. The content of `file` is kept if it has the same
+    /// issuer, hosts and `set_ms`. It is kept even if the certificate has expired, because the
+    /// machine renews it itself.
     pub(super) fn machine_pem(
         &self,
         file: &Path,
