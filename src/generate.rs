@@ -24,7 +24,7 @@ pub(crate) struct ManArgs {
 }
 
 pub(crate) fn completions(args: &CompletionsArgs) -> anyhow::Result<()> {
-    // Into a buffer, because the generator panics when a pipe is closed.
+    // Generate into a buffer, because the generator panics if it writes to a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "holdfast", &mut script);
     out(&String::from_utf8(script)?)

@@ -30,8 +30,8 @@ fn main() -> ExitCode {
     if !cfg!(feature = "mutants") {
         holdfast_types::mutant::disable();
     }
-    // `limit_arenas` may restart the process. It must run before the arguments are parsed, or their
-    // warnings would be printed twice.
+    // `limit_arenas` (which limits malloc's arenas) may restart the process. It must run before the
+    // arguments are parsed, or their warnings would be printed twice.
     let arguments = Vec::from_iter(std::env::args_os().skip(1).take(2));
     let arguments = Vec::from_iter(arguments.iter().map(|it| it.to_str().unwrap_or_default()));
     if let [

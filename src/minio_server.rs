@@ -1,7 +1,7 @@
 //! `holdfast server`: translates the command line and the settings of `minio server` to those of
 //! `serve`, and takes over MinIO's *volume*: the buckets, users and settings that a stopped MinIO
-//! left in the same folders. `holdfast_identity::minio_habits` decides what happens to each
-//! setting.
+//! left in the same folders. `holdfast_identity::minio_habits` has the table that says whether each
+//! MinIO setting is translated, ignored or rejected.
 
 mod address;
 mod env_file;
@@ -67,8 +67,8 @@ pub(crate) struct ServerArgs {
 /// Serves until it is told to stop.
 pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let mut given = Variables::from_process();
-    // A store from an earlier release keeps its folder, protocol and root key, regardless of
-    // variables that only later releases read.
+    // A legacy store (one from `serve` or a release up to 0.20) keeps its folder, protocol and root
+    // key, regardless of variables that only later releases read.
     let (folders, mut used) = match args.folders(&given.for_legacy_store()) {
         Ok(folders) if folders.is_legacy => (folders, given.for_legacy_store()),
         _ => {
@@ -208,8 +208,9 @@ impl ServerArgs {
     }
 }
 
-/// Returns the files in MinIO's certificate folder. If an explicitly named folder can't be read,
-/// they are assumed to exist.
+/// Returns the paths of the certificate and its key in MinIO's certificate folder, if either exists
+/// or HTTPS is required. If an explicitly named folder can't be read, the files are assumed to
+/// exist.
 fn certificates(flag: Option<&Path>, variables: &Variables) -> Option<TlsFiles> {
     let needs_https = variables
         .get("MINIO_SCHEME")
@@ -237,7 +238,8 @@ fn pair_in(folder: &Path) -> TlsFiles {
     }
 }
 
-/// MinIO serves these by host name. Kubernetes keeps copies of a mounted secret in folders that begin with `..`.
+/// Returns the additional certificates, which MinIO selects by host name. Skips folders that begin
+/// with `..`, where Kubernetes keeps copies of a mounted secret.
 fn certificates_in_subfolders(main: &TlsFiles) -> Vec<TlsFiles> {
     let entries = main.cert.parent().into_iter().flat_map(|folder| {
         std::fs::read_dir(folder).inspect_err(|error| {

@@ -54,7 +54,8 @@ pub(crate) struct Cluster {
     pub(crate) reads: Option<ReadsReporter>,
     pub(crate) https: Https,
     pub(crate) requests: RequestHealth,
-    /// Shared with a gateway that served from a standby before, which could not save its counts.
+    /// Usage counters. A gateway that ran earlier on a database standby could not save its counts,
+    /// so it shares them with its successor.
     pub(crate) usage: Usage,
 }
 
@@ -93,7 +94,7 @@ pub(crate) struct RoleParts<'a> {
 /// The inputs that only the worker needs.
 pub(crate) struct WorkerParts<'a> {
     pub(crate) data_folder: &'a Path,
-    /// See [`WorkerContext::marks`].
+    /// Detects a replaced or rolled-back database. See [`WorkerContext::marks`].
     pub(crate) marks: Option<Marks>,
 }
 
@@ -122,8 +123,8 @@ impl Roles {
                 worker: None,
             });
         };
-        // The clock watch detects jumps of the clock, and records since when the clock is trusted.
-        // It must start before any worker deletes expired data.
+        // The clock watch detects jumps of the clock, and records the time since which the clock
+        // has been trustworthy. It must start before any worker deletes expired data.
         let clock_watch = ClockWatch::start(cluster.metadata.clone()).await;
         let context = WorkerContext {
             cluster,

@@ -48,12 +48,13 @@ pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
     run_with(settings, None)
 }
 
-/// Like [`run`], with settings that are already resolved.
+/// Like [`run`], with settings that are already resolved. The second argument is the additional
+/// state of the command that replaces MinIO's server.
 pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyhow::Result<()> {
     run_server(serve(settings, server))
 }
 
-/// Sets up the process and its runtime, and runs `server` to its end.
+/// Sets up the process and its runtime, and runs the server's future to completion.
 pub(crate) fn run_server(server: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     process::prepare()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -74,7 +75,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         .flat_map(MinioServer::folders)
         .cloned()
         .collect();
-    // Reject an invalid plan before any folder is created.
+    // For a new store, reject invalid drives or an invalid layout before any folder is created.
     check_plan(&settings.data, &settings.requested)?;
     let quiet = (!has_store(&settings.data)).then(crate::logging::QuietGuard::begin);
     let environment_key = root_key::from_environment()?.or_else(|| settings.minio_key.clone());
@@ -181,7 +182,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     Ok(())
 }
 
-/// The running store of `holdfast serve`: all roles, with the drives and the database below them.
+/// The running store of `holdfast serve`: all roles, and the drives and database that they use.
 struct SingleServer {
     /// Records a clean stop when it is dropped, which must happen before the data folder is
     /// unlocked.
@@ -196,7 +197,9 @@ struct SingleServer {
 }
 
 impl SingleServer {
-    /// Starts the roles. `stop` is cancelled if the drives turn out to belong to another database.
+    /// Starts the roles. With PostgreSQL, the node's `marker` writes marks (records that name the
+    /// database) to the drives. It cancels `stop` if the drives turn out to belong to another
+    /// database.
     async fn start(
         prepared: PreparedStore,
         settings: &Settings,

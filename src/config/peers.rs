@@ -103,8 +103,8 @@ impl PeersConfig {
 
 impl Config {
     /// Loads into `peers` the renewed certificate that a server on this machine has saved. This is
-    /// for commands that run beside the server and use its identity. Fails if the certificate has
-    /// expired and no valid renewal is found.
+    /// for commands that run on the server's machine and use its identity. Fails if the certificate
+    /// has expired and no valid renewal is found.
     pub(crate) fn with_saved_renewal(&self, peers: PeerIdentity) -> anyhow::Result<PeerIdentity> {
         let data = std::env::var_os("HOLDFAST_DATA").filter(|it| !it.is_empty());
         let data = data.map_or_else(|| self.cluster.data.clone(), PathBuf::from);
@@ -137,7 +137,8 @@ const MACHINE_GATEWAY_CERT: &str = "gateway-cert.pem";
 /// is taken by the storage node's key.
 pub(crate) const MACHINE_GATEWAY_SECRET: &str = "gateway-secret";
 
-/// Returns the gateway's credentials next to `own`, if `own` is in a machine's folder.
+/// If the given credentials are in a machine's folder, returns the gateway's credentials from that
+/// folder.
 fn machine_gateway(own: &Proof) -> Option<Proof> {
     match own {
         Proof::Tls(files) => {

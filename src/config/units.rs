@@ -8,7 +8,8 @@ use holdfast_admin_cli::text::units;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// The text with every such string replaced by its number. Also refuses shell variables in any string.
+/// Returns `text` with each size or duration string replaced by its number. Also rejects shell
+/// variables in strings.
 pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
     // Syntax errors are reported later, by deserialization.
     let Ok(document) = DeTable::parse(text) else {

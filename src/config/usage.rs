@@ -1,7 +1,7 @@
 //! Which role uses which setting, so that none is ignored silently.
 //!
-//! One file may serve several roles, so a setting that a role does not use is a warning and not an error. Tests fail
-//! when a setting or the variable of a flag is missing from [`USAGE`].
+//! One file may serve several roles, so a setting that a role does not use is a warning and not an
+//! error. Tests fail when a setting, or a flag's environment variable, is missing from [`USAGE`].
 
 use std::fmt;
 
@@ -64,7 +64,8 @@ impl Role {
         }
     }
 
-    /// Warns about a flag that was given, if this role does not use it. Its variable is reported separately.
+    /// Warns about a flag that was given, if this role does not use it. If the value came from the
+    /// flag's environment `variable`, `warn_of_variables` reports it instead.
     pub(crate) fn warn_of_flag(self, flag: &str, variable: &str, is_given: bool) {
         if is_given && std::env::var_os(variable).is_none_or(|value| value.is_empty()) {
             for warning in self.unused_warnings(&[flag.to_owned()]) {

@@ -7,7 +7,7 @@ use crate::config::listener;
 
 #[derive(Debug, Clone)]
 pub(super) struct Address {
-    /// The address that must be available, and that messages show.
+    /// The address that the server must be able to bind, and that messages show.
     pub(super) main: SocketAddr,
     /// The host name's other addresses.
     pub(super) others: Vec<IpAddr>,

@@ -12,7 +12,8 @@ pub(super) struct EnvFile {
 }
 
 impl EnvFile {
-    /// The file overrides `environment`. The error is the number of a line that is not `NAME=VALUE`.
+    /// Parses the file. Its values override those of `environment`, which is consulted only for
+    /// warnings. The error is the number of a line that is not `NAME=VALUE`.
     pub(super) fn parse(text: &str, environment: &Variables) -> Result<Self, usize> {
         let text = text.replace("\r\n", "\n");
         let (mut values, mut warnings) = (BTreeMap::new(), Vec::new());

@@ -137,7 +137,7 @@ impl Folders {
         })
     }
 
-    /// The parts of the store that `DIR/*` does not match.
+    /// Returns the store's hidden folders, which a backup of `DIR/*` would miss.
     pub(super) fn hidden_folders(&self) -> Vec<&PathBuf> {
         let all = [&self.data].into_iter().chain(&self.drives);
         all.filter(|it| it.ends_with(HIDDEN_DATA) || it.ends_with(HIDDEN_DRIVE))

@@ -38,7 +38,8 @@ pub(crate) struct MinioServer {
     pub(super) unused_certs: Option<TlsFiles>,
     /// The certificates in subfolders of MinIO's folder of certificates.
     pub(crate) extra_certs: Vec<TlsFiles>,
-    /// The further addresses of the host names of the S3 listener and the admin listener.
+    /// The additional IP addresses that the listeners' host names resolve to: first for S3, then
+    /// for the admin API.
     pub(crate) extra_addresses: [Vec<std::net::IpAddr>; 2],
     pub(super) findings: Vec<Finding>,
     /// The subfolders that existed at startup.

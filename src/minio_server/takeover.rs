@@ -48,7 +48,8 @@ struct State {
     deployment: String,
     /// Each imported bucket, with the differences to report to the operator.
     buckets: BTreeMap<String, Vec<String>>,
-    /// See [`holdfast_links::users_activity`].
+    /// A stamp of MinIO's last activity when its users were imported, to detect that it has run
+    /// since. See [`holdfast_links::users_activity`].
     users_activity: Option<String>,
     users_notes: Vec<String>,
     /// A digest of the rights that each key had in MinIO at the time of the import.
@@ -214,7 +215,8 @@ impl Takeover {
         Ok(())
     }
 
-    /// Starts the import of a bucket. Returns notes on the differences.
+    /// Starts the import of a bucket. Returns notes on how the imported bucket differs from
+    /// MinIO's.
     async fn start_import(
         &self,
         admin: &Admin,

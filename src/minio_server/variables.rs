@@ -1,7 +1,10 @@
 //! MinIO's settings, from its environment variables, its file of variables and its *volume* (the
 //! data that it left in the folders). Each setting is used, refused, or named in a warning.
 //!
-//! A *finding* is a problem that `holdfast admin status` reports.
+//! `minio_habits::variable` looks a variable up in the table of MinIO's settings. It returns the
+//! `Treatment` (translated, ignored, refused, or a security setting that is applied), and the
+//! harmless value that turns the setting off or is its default. A *finding* is a problem that
+//! `holdfast admin status` reports.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -108,7 +111,7 @@ impl Variables {
         text.split_whitespace().map(str::to_owned).collect()
     }
 
-    /// The origins that buckets without CORS rules allow. Empty for all.
+    /// Returns the origins that buckets without CORS rules allow. An empty list allows all origins.
     pub(super) fn cors_origins(&self) -> anyhow::Result<Vec<String>> {
         let origins = self.list(CORS_ORIGINS);
         // `docker run --env-file` leaves a comment in the value, and a `*` in it would allow every origin.
@@ -127,7 +130,7 @@ impl Variables {
     }
 
     /// Applies the security settings. They are not fixed when the store is created, and may change
-    /// with every restart.
+    /// with every restart. `switch` parses an on/off variable.
     pub(super) fn apply_security_settings(&self, settings: &mut Settings) -> anyhow::Result<()> {
         settings.has_console &= self.switch("MINIO_BROWSER")? != Some(false);
         settings.s3.cors_origins = self.cors_origins()?;
@@ -149,7 +152,8 @@ impl Variables {
             .map(|(name, value)| (name, minio_habits::variable(name, value)))
     }
 
-    /// Removes the variables that are not security settings and have no effect here.
+    /// Removes the variables that Holdfast can safely ignore. Unsupported security settings are
+    /// kept, so that they can be rejected or reported.
     pub(super) fn without_ignored(mut self) -> Self {
         self.0
             .retain(|name, value| minio_habits::variable(name, value).0 != Treatment::Ignored);
@@ -235,7 +239,8 @@ impl Variables {
         key.transpose().context(KMS_KEY)
     }
 
-    /// The content of the file in `NAME_FILE`, or else the value of `NAME`. A relative path is a Docker secret.
+    /// Returns the content of the file that `NAME_FILE` names, or else the value of `NAME`. A
+    /// relative path is resolved in Docker's folder of secrets.
     fn secret(&self, name: &str) -> anyhow::Result<Option<String>> {
         let (value, variable) = (self.get(name), format!("{name}_FILE"));
         let Some(file) = self.get(&variable) else {

@@ -87,7 +87,7 @@ pub(super) fn api(context: &WorkerContext<'_>, worker: &Worker) -> Arc<Admin> {
     admin
 }
 
-/// The part of the admin API that needs no worker.
+/// Builds the part of the admin API that needs no worker, only the metadata and the gateway.
 pub(crate) fn catalog(facts: AdminFacts, cluster: &Cluster, gateway: &Gateway) -> Arc<Catalog> {
     Arc::new(Catalog {
         facts,

@@ -21,7 +21,7 @@ pub(crate) struct Addresses {
 }
 
 impl Gateway {
-    /// The services of the S3 listener and of the admin listener.
+    /// Builds the services of the S3 listener and of the admin listener.
     pub(crate) fn services(
         &self,
         admin: Arc<dyn AdminService>,

@@ -198,8 +198,8 @@ impl Gateway {
         }
     }
 
-    /// Saves the last counts. Call this after the listeners have stopped, and before the metadata
-    /// journal is flushed.
+    /// Saves the remaining usage counts. Call this after the listeners have stopped, and before the
+    /// metadata journal is flushed.
     pub(crate) async fn save_usage(&self) {
         let saved = self.cluster.usage.save(&self.cluster.metadata);
         if !matches!(tokio::time::timeout(USAGE_DEADLINE, saved).await, Ok(Ok(_))) {

@@ -56,5 +56,5 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Only reads older than this are listed individually. Most reads end sooner.
+/// Only reads that have run for longer than this are listed individually. Most reads end sooner.
 const LISTED_AFTER: Duration = Duration::from_secs(1);

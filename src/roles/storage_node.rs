@@ -57,8 +57,8 @@ impl StorageNode {
         Ok(node)
     }
 
-    /// Starts scrubbing the drives, and returns the host through which drives are added and removed
-    /// at run time.
+    /// Starts scrubbing the drives, and returns the interface through which drives are added and
+    /// removed at run time.
     pub(crate) fn host(
         &self,
         cluster: &Cluster,
@@ -98,7 +98,7 @@ impl StorageNode {
     }
 
     /// Stops monitoring the drives. They are closed when their last user is dropped. Returns an
-    /// error if they belong to another database.
+    /// error if their marks show that they belong to another database.
     pub(crate) async fn stop(self) -> Result<(), MarkError> {
         let marker_result = match self.marker {
             Some(marker) => marker.stop().await,

@@ -69,7 +69,8 @@ pub(crate) struct PlacementHandles {
     pub(crate) reencode: ReencodeHandle,
 }
 
-/// Status handles of the workers that check data integrity.
+/// Status handles of the workers that check data integrity. `risk` comes from the census, the
+/// periodic count of blobs that have lost redundancy.
 pub(crate) struct IntegrityHandles {
     pub(crate) risk: watch::Receiver<Option<Risk>>,
     pub(crate) marks: Option<Marks>,

@@ -36,7 +36,7 @@ pub(crate) struct Banner {
     drives: Vec<String>,
     offline: usize,
     key: Source,
-    /// The variables of a root key from the environment.
+    /// The names of the environment variables from which the root key is read.
     key_variables: [&'static str; 2],
     relaxed_for_minio: Vec<String>,
     /// Empty unless MinIO's volume is being taken over.
@@ -278,7 +278,8 @@ async fn console_lines(prepared: &PreparedStore, admin_url: &str) -> Vec<String>
     lines
 }
 
-/// After `cargo run` the binary is not in `PATH`.
+/// Returns the command that starts this binary. After `cargo run` that is its path, because the
+/// binary is not in `PATH`.
 fn program() -> String {
     let path = std::env::var_os("CARGO").and(std::env::args_os().next());
     path.map_or_else(|| "holdfast".to_owned(), |path| shell(Path::new(&path)))

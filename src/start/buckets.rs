@@ -14,13 +14,14 @@ use holdfast_s3::name::BucketName;
 
 use super::Settings;
 
-/// A listed bucket that exists now.
+/// A bucket that `--bucket` or the configuration names, and that now exists.
 pub(crate) struct ListedBucket {
     pub(super) name: String,
     pub(super) is_new: bool,
 }
 
-/// The valid names, without repeats. Flags replace the file's list.
+/// Validates and deduplicates the bucket names. If any `flags` are given, they replace the
+/// configuration `file`'s list.
 pub(crate) fn names(flags: &[String], file: &[String]) -> anyhow::Result<Vec<String>> {
     let listed = if flags.is_empty() { file } else { flags };
     let mut names: Vec<String> = Vec::new();

@@ -8,7 +8,8 @@
 //! DATA/root-key.env     the root key, if it was generated here; mode 0600
 //! DATA/master-keys      the master keys for encryption; mode 0600
 //! DATA/alerts.json      the alerts that were posted, if there is a webhook
-//! DATA/leader-position  the position that a standby needs for a gateway to start without a leader
+//! DATA/leader-position  the log position that a PostgreSQL standby must reach before a gateway
+//! starts from it
 //! DATA/metadata/        the metadata database, unless it is in PostgreSQL
 //! DATA/drives/01, 02... the drives; each may be a mount point or a link to one
 //! DATA/drives/link-01...  links to the folders that `--drive` lists

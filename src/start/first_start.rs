@@ -196,9 +196,9 @@ pub(crate) async fn region(
     }
 }
 
-/// Fails if the data folder has drives but no database, or has only the marker of a finished store,
-/// in which case a disk may be unmounted. Must be called before the database is opened, which would
-/// create an empty one.
+/// Fails if the data folder has drives but no database. Also fails if it has only the marker file
+/// (`DATA/store`) of a finished store, because a disk may then be unmounted. Must be called before
+/// the database is opened, which would create an empty one.
 pub(crate) fn refuse_lost_database(data: &DataFolder) -> anyhow::Result<()> {
     if data.database().exists() {
         return Ok(());

@@ -132,7 +132,8 @@ pub(crate) async fn prepare(
     })
 }
 
-/// The drives of this store that the data folder leads to, whether or not the metadata knows them.
+/// Returns this store's drives that are reachable from `DATA/drives`, whether or not the metadata
+/// records them.
 fn present_drives(data: &DataFolder, fixed: &FixedSettings) -> anyhow::Result<Vec<FoundDrive>> {
     let found = identities(data.root())?.into_iter();
     let own = found.filter(|(_, it)| it.cluster == fixed.cluster);

@@ -251,7 +251,7 @@ impl Relocation<'_> {
 }
 
 /// Finishes a move into PostgreSQL that was interrupted after the switch: the database is still
-/// flagged as a copy, and this makes it the store's own. Fails if the move was interrupted before
+/// flagged as a copy, and this function clears the flag. Fails if the move was interrupted before
 /// the switch. Must be called before the database is changed.
 pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
     if metadata.is_embedded() || !metadata.is_copy().await? {

@@ -96,7 +96,8 @@ pub(crate) fn environment_key_is_for(cluster: ClusterId) -> bool {
     is_for_this_store
 }
 
-/// Refuses to generate the key of a new store on the disk of a drive, where it would open the store to anyone who gets that disk.
+/// Refuses to generate a new store's root key on a disk that also holds a drive. Anyone who
+/// obtained that disk would have full access to the store.
 pub(crate) fn check_key_location(settings: &Settings) -> anyhow::Result<()> {
     let (data, requested) = (&settings.data, &settings.requested);
     if first_start::is_new(data, requested)
@@ -188,9 +189,8 @@ pub(super) async fn use_in_memory(
     Ok(())
 }
 
-/// Like [`record`] for a cluster process, but does nothing if the key was replaced since this
-/// process was configured. The process then runs with the cluster's current key, because it needs
-/// none of its own.
+/// Like [`record`], for a process of a cluster. Records nothing if the process is configured with a
+/// former root key. It then runs anyway, because it needs no root key of its own.
 pub(crate) async fn record_in_cluster(
     metadata: &Metadata,
     root: &KeyPair,
@@ -289,7 +289,7 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Option<KeyPair>> {
             file.display()
         );
     }
-    // The first line for a name counts, as the manual says.
+    // If a variable is assigned twice, the first line wins, as the manual says.
     let value = |name: &str| {
         text.lines()
             .find_map(|line| assignments(line).remove(&format!("export {name}")))
@@ -307,7 +307,8 @@ fn write(file: &Path, pair: &KeyPair, cluster: ClusterId) -> io::Result<()> {
     new.finish()
 }
 
-/// A file that a shell can source, for Holdfast's own command line and for S3 clients.
+/// Returns the contents of the key file. A shell can source it, for Holdfast's own command line and
+/// for S3 clients.
 fn text(pair: &KeyPair, cluster: ClusterId) -> String {
     let KeyPair {
         access_key,

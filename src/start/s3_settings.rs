@@ -17,9 +17,9 @@ pub(crate) struct S3Settings {
     pub(crate) domains: Vec<String>,
     /// Domains for which `BUCKET.DOMAIN` is a bucket's website, in lower case.
     pub(crate) website_domains: Vec<String>,
-    /// Where users reach S3.
+    /// The URL at which users reach the S3 API.
     pub(crate) public_url: Option<HttpUrl>,
-    /// The load balancer of this region.
+    /// The URL of this region's load balancer, which the gateway probes.
     pub(crate) probe_url: Option<HttpUrl>,
     pub(crate) minio_compat: bool,
     pub(crate) signature_v2: Version2,

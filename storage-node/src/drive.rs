@@ -8,7 +8,8 @@
 //!
 //! A large fragment is a file of its own (`large`). Small ones are *packed* into shared *segment*
 //! files by the log thread (`log`). A *slot* is the index's entry for a fragment. The *reserve* is
-//! free space that fragments may not use.
+//! free space that fragments may not use. A *lane* is a semaphore that limits the drive's
+//! concurrent reads or writes.
 
 pub(crate) mod blocks;
 mod compact;
@@ -92,7 +93,7 @@ pub(crate) struct Core {
     health: Arc<Health>,
     counters: Arc<Counters>,
     config: StoreConfig,
-    /// The identity file's stamp at the time it was verified.
+    /// The identity file's device, inode and change time when it was verified.
     stamp: FileStamp,
     free_bytes: AtomicU64,
     /// The inodes left for fragments. Like `free_bytes`, this is the last measurement minus an
@@ -548,7 +549,7 @@ impl LocalDrive {
         }
     }
 
-    /// Reports that `time` has passed to the tracker that times out disk calls.
+    /// Advances the clock that times out this drive's disk calls by `time`.
     pub(crate) fn pass(&self, time: Duration) {
         self.health.calls().pass(time);
     }
@@ -588,7 +589,7 @@ impl LocalDrive {
         Ok(Arc::clone(&self.open_for(Health::check_deletable)?.core))
     }
 
-    /// [`Core::slot`], on another thread if it needs the disk.
+    /// Like [`Core::slot`], but runs on a blocking thread if the lookup needs the disk.
     async fn slot(&self, core: &Arc<Core>, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
         if let Some(known) = core.index.peek(id) {
             return Ok(known);
@@ -687,7 +688,8 @@ impl LocalDrive {
             .await
     }
 
-    /// Checks a read of these blocks, and runs it on a thread that suits its length.
+    /// Validates the block range, and runs `read`. Short cached reads run on the shared threads,
+    /// and other reads on a blocking thread.
     async fn run_read<T: Send + 'static>(
         &self,
         header: &FragmentHeader,

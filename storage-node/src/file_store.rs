@@ -38,8 +38,8 @@ pub enum FileStoreFolder {
     Metadata,
     /// `backups/`: the manifests that locate metadata backups.
     Backups,
-    /// `fence/`: the drive's mark (its rollback counter), and the lease under which a storage node
-    /// last wrote to it.
+    /// `fence/`: the drive's mark (a counter that reveals a rollback), and the generation of the
+    /// newest worker lease that wrote to the drive.
     Fence,
     /// `journal/`: the journal of a PostgreSQL database.
     Journal,

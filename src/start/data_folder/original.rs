@@ -89,7 +89,8 @@ fn has_store(root: &Path, cluster: ClusterId, is_embedded: bool) -> bool {
     if !may_exist(root, needed) {
         return false;
     }
-    // Another store may have been created at the old location. Unreadable drives are ignored.
+    // Another store may have been created at the old location. Unreadable drives are ignored, and
+    // `look` gives up on a disk that hangs.
     let drives = root.join(DRIVES);
     let paths = look(root, move || paths_in(&drives)).unwrap_or_default();
     let identities = paths.iter().filter_map(|path| read_identity(path).ok());
@@ -98,7 +99,7 @@ fn has_store(root: &Path, cluster: ClusterId, is_embedded: bool) -> bool {
 }
 
 /// Returns false only if the file is certainly absent. A file in an inaccessible folder or on an
-/// unresponsive disk counts as present.
+/// unresponsive disk counts as present. `look` runs the check with a timeout.
 fn may_exist(root: &Path, file: PathBuf) -> bool {
     let absent = [ErrorKind::NotFound, ErrorKind::NotADirectory];
     match look(root, move || fs::symlink_metadata(file)) {

@@ -24,7 +24,7 @@ use crate::start::settings::RequestedSettings;
 const SHARING_ADVICE: &str = "pass --shared-disk (storage_node.shared_disk = true)";
 
 /// Returns the absolute path with symbolic links resolved, as far as the path exists and its disk
-/// responds.
+/// responds. `look` runs the lookup with a timeout.
 pub(crate) fn real_path(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let owned = absolute.clone();
@@ -166,8 +166,9 @@ pub(crate) fn shares_disk_with_some_drives(root: &Path, drives: &[PathBuf]) -> b
 }
 
 /// Rejects a mix of drives on the system disk and drives on other disks. Having all drives on one
-/// disk counts as a trial, and the banner says so. The data folder's disk is treated like the
-/// system disk, because in a container it is the host's system disk.
+/// disk is allowed for trying Holdfast out, and the startup banner warns about it. The data
+/// folder's disk is treated like the system disk, because in a container it is the host's system
+/// disk.
 fn refuse_system_disk(root: &Path, folders: &[PathBuf], disks: &[DiskId]) -> anyhow::Result<()> {
     if disks.iter().all(|disk| *disk == disks[0]) {
         return Ok(());
@@ -229,7 +230,7 @@ fn check_usable(folder: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Warns where the list differs from the drives that the store has.
+/// Warns about each difference between the `listed` folders (`--drive`) and the store's `drives`.
 pub(crate) fn warn_of_differences(listed: &[PathBuf], drives: &[FoundDrive]) {
     if listed.is_empty() {
         return;

@@ -80,8 +80,8 @@ pub(crate) fn resolve(data: &DataFolder, mut drives: Vec<FoundDrive>) -> Vec<Fou
     drives
 }
 
-/// Links the store's drives that are not yet reachable from `DATA/drives`. At the next startup, the
-/// database is then checked against the metadata's journal on all of them.
+/// Links the store's drives that are not yet reachable from `DATA/drives`. The next startup can
+/// then compare the database with the metadata's journal (its commit log) on every drive.
 pub(crate) fn add_known(data: &DataFolder, drives: &[FoundDrive]) {
     for drive in drives {
         add_drive(data.root(), drive);

@@ -24,8 +24,9 @@ fn total_bytes(meminfo: &str) -> Option<u64> {
     kib.checked_mul(1024)
 }
 
-/// The lowest limit of the group that a line of `/proc/self/cgroup` names, and of its parents. In a container the
-/// group may be mounted at the top, without the folders of its path. See cgroups(7).
+/// Returns the lowest memory limit among the control group that a line of `/proc/self/cgroup` names
+/// and its parents. In a container, the group may be mounted as the root, so the folders of its
+/// path may not exist. See cgroups(7).
 fn group_limit(root: &Path, line: &str) -> Option<u64> {
     let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
     let (mount, files): (_, &[_]) = match controllers {

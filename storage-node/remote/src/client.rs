@@ -84,7 +84,8 @@ pub struct Members {
 #[derive(Clone)]
 pub struct RemoteStore {
     shared: Arc<Shared>,
-    /// The generation of the lease under which fragments are written and deleted.
+    /// The generation (fencing token) of the worker lease under which fragments are written and
+    /// deleted.
     generation: Option<u64>,
     /// The region to which this handle's lists of drives and nodes are restricted, or `None` for
     /// all regions.
@@ -380,9 +381,9 @@ impl RemoteStore {
         }
     }
 
-    /// Sends a node its current problems, or an empty list if it is intact. The node uses them to
+    /// Sends a node its current problems, or an empty list if it has none. The node uses them to
     /// answer health probes. A failure to send is ignored: the node's previous assessment expires,
-    /// so it does not keep reporting itself intact.
+    /// so it does not keep reporting itself healthy.
     #[boxed]
     pub async fn assess(&self, node: &NodeView, problems: Vec<String>) {
         let link = self.shared.links.read().get(&node.node).cloned();
@@ -417,7 +418,7 @@ impl RemoteStore {
     }
 }
 
-/// Makes a node open its drives of this cluster.
+/// Tells a node which cluster it belongs to, so that it opens its drives of that cluster.
 async fn announce_cluster(link: Arc<Link>, cluster: ClusterId) {
     let folders = Vec::new();
     let request = FormatFolders { cluster, folders };

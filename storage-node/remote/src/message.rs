@@ -97,11 +97,12 @@ pub struct NodeView {
     /// Folders without an open drive whose identity can't be read, each with the error.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unreadable_folders: BTreeMap<String, String>,
-    /// Whether `/health?whole` was requested recently, so that the node needs a worker's
-    /// assessment.
+    /// Whether a health probe recently asked if the node is intact (`/health?whole`). The node then
+    /// needs a worker's assessment to answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_probed: bool,
-    /// See [`crate::NodeConfig::replaces_empty_drives`].
+    /// Whether a drive folder that is found empty automatically becomes a new drive. See
+    /// [`crate::NodeConfig::replaces_empty_drives`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_empty_drives: bool,
     /// The node's spool usage. `None` from releases that don't report it.
@@ -264,7 +265,7 @@ pub(crate) fn io_error(drive: DriveId, what: impl ToString) -> StoreError {
     }
 }
 
-/// How long a delete may take to reach the node. This is shorter than any sender waits before
+/// How long a delete may take to reach the node. Every sender waits longer than this before
 /// retrying (`erasure/src/delete.rs`).
 pub(crate) const DELETE_TTL: Duration = Duration::from_secs(20);
 

@@ -79,7 +79,8 @@ impl NodeApi {
         self.node.fences.clock().0
     }
 
-    /// Checks the epoch and the fence of a read or write, whether it comes from the network or from this process.
+    /// Checks the epoch and the fence of a read or write, whether it comes from the network or from
+    /// this process. Returns the store if the request may proceed.
     pub(crate) async fn admit(
         &self,
         drive: DriveId,

@@ -41,7 +41,7 @@ pub(crate) struct Renewal {
     pub(crate) ended: Vec<u64>,
     /// Blobs that the region now has its own copy of.
     pub(crate) released: Vec<BlobId>,
-    /// Blobs of which a block did not match its checksum.
+    /// Blobs with a spooled block that did not match its checksum.
     pub(crate) damaged: Vec<BlobId>,
 }
 

@@ -230,7 +230,8 @@ impl Drop for RealLock {
 
 struct RealFile {
     file: File,
-    /// Records the durations of this file's syncs. `None` if the file is open read-only.
+    /// Records the durations of this file's syncs, to detect a hard disk, and limits concurrent
+    /// write-backs on one. `None` if the file is open read-only.
     spindle: Option<Arc<Spindle>>,
 }
 

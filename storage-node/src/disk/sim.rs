@@ -9,7 +9,9 @@
 //! - The disk can fill up, flip bits, and be removed or swapped with another.
 //!
 //! [`SimDisk`] is the drive bay, and [`SimMedium`] is the disk in it. Modifying operations are
-//! counted, so that a test can cut the power after each one.
+//! counted, so that a test can cut the power after each one. `boot` numbers the disk's restarts,
+//! which invalidate older handles. The `gate` blocks calls during a hang, and the `arm` counts a
+//! hard disk's seeks.
 
 mod arm;
 mod gate;

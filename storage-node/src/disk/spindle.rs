@@ -16,7 +16,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(3);
 const MAX_SCORE: u8 = 8;
 const HARD_DISK_SCORE: u8 = 6;
 
-/// The evidence on whether a drive's device is a hard disk.
+/// Tracks whether a drive's device behaves like a hard disk.
 pub(super) struct Spindle {
     is_rotational: bool,
     /// Incremented by each slow sync and decremented by each fast sync.

@@ -88,8 +88,8 @@ impl Source<'_> {
         Ok(blocks_read)
     }
 
-    /// The first half of [`Source::read`]. The blocks must pass [`Source::verify`] before they are
-    /// used.
+    /// Does the reading step of [`Source::read`]. The blocks must pass [`Source::verify`] before
+    /// they are used.
     pub(super) fn read_unverified(
         &self,
         core: &Core,

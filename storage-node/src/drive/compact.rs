@@ -27,9 +27,10 @@ const STEP_BYTES: usize = 1 << 20;
 const UNDERSIZED_DIVISOR: u64 = 8;
 /// Number of undersized segments that are tolerated without merging.
 const MAX_UNDERSIZED_SEGMENTS: usize = 8;
-/// A segment that the index's last checkpoint still needs can be compacted only after a new
-/// checkpoint. A checkpoint lists every segment, so its cost grows with their number. Compaction
-/// requests one only if the drive is full, or if the victims total this many bytes per segment.
+/// The index's last checkpoint (its saved state) may still need a segment for replay. Such a
+/// segment can be compacted only after a new checkpoint. A checkpoint lists every segment, so its
+/// cost grows with their number. Compaction therefore requests one only if the drive is full, or if
+/// the victims' total size is at least this many bytes times the number of segments.
 const FREED_BYTES_PER_SEGMENT: u64 = 1 << 10;
 
 /// The state of a running compaction.

@@ -53,8 +53,8 @@ enum Stage {
     Finished,
 }
 
-/// A filter of the ids that may have been added an odd number of times. It misses one id in 2³²,
-/// and each check uses a new hash key.
+/// A filter that reports which ids may have been added an odd number of times. It misses one such
+/// id in 2³², and each check uses a new hash key.
 struct Differences {
     hasher: RandomState,
     buckets: Vec<u32>,

@@ -132,7 +132,7 @@ impl Health {
         self.conditions.lock().failing.clone()
     }
 
-    /// Whether a write has failed, or a read has recently.
+    /// Whether any write has failed, or a read has failed recently.
     pub(super) fn has_errors(&self) -> bool {
         let conditions = self.conditions.lock();
         conditions.write_failure.is_some() || conditions.read_errors > 0

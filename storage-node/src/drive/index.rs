@@ -39,11 +39,11 @@ pub(crate) struct Index {
 
 #[derive(Default)]
 struct Inner {
-    /// Changes since the last flush. `None` hides an entry of a run.
+    /// Changes since the last flush. `None` is a removal, which hides an entry of a run.
     recent: BTreeMap<FragmentId, Option<Slot>>,
     /// Oldest first.
     runs: Vec<Arc<Run>>,
-    /// While `recent` is flushed: the changes since the flush began.
+    /// The changes since the current flush began, or `None` if no flush is running.
     during_flush: Option<Vec<(FragmentId, Option<Slot>)>>,
     files: u64,
     packed: u64,
@@ -51,7 +51,8 @@ struct Inner {
     pending: HashSet<FragmentId>,
     /// Interned region names, so that each is stored once instead of once per fragment.
     regions: HashSet<Region>,
-    /// Whether a checkpoint may exist, so that changes of files must be logged.
+    /// Whether a checkpoint may exist, so that the creation and removal of fragment files must be
+    /// logged.
     is_logging: bool,
     /// Number of operations that are creating or removing each file.
     changing: HashMap<FragmentId, u32>,

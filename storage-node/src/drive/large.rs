@@ -34,7 +34,8 @@ pub(super) fn folder(id: &FragmentId) -> String {
     format!("{FRAGMENTS}/{:02x}", id.blob.as_bytes()[15])
 }
 
-/// Creates the folder of a new file. A hard disk gets all 256 at once, because a sync for each would slow its first uploads.
+/// Creates the folder of a new file. On a hard disk, creates all 256 folders at once, because a
+/// separate sync for each would slow the drive's first uploads.
 fn ensure_folder(core: &Core, folder: &str) -> Result<(), Failure> {
     let names = (0..=u8::MAX).map(|byte| format!("{byte:02x}"));
     match core.is_hard_disk() {
@@ -96,7 +97,8 @@ pub(super) fn find(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreEr
     adopt(core, id)
 }
 
-/// Adds a fragment that the index lacks, if its file exists. Returns its slot.
+/// Adds a fragment to the index if its file exists but is not indexed. Returns its index entry
+/// (slot).
 pub(super) fn adopt(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
     let exists = || core.tree.volume.open(&path(id)).is_ok();
     if !exists() {

@@ -149,7 +149,7 @@ pub(super) struct ActiveSegment {
     path: String,
     /// The offset of the next batch. Everything before it is durable.
     pub(super) tail: u64,
-    /// The headers of its records, or `None` if the segment gets no summary.
+    /// The headers of the segment's records, or `None` if the segment gets no summary.
     heads: Option<Vec<u8>>,
     /// Tracks the zeros that are written ahead of `tail` on a hard disk.
     zeros: ZeroFill,
@@ -385,7 +385,7 @@ impl Appender {
         }
     }
 
-    /// Returns the position that the next buffered record will have.
+    /// Returns the position and segment generation for the next record that is added to the buffer.
     pub(super) fn next_origin(&self) -> RecordOrigin {
         let active = self
             .active

@@ -82,7 +82,7 @@ impl CallTracker {
         }
     }
 
-    /// Returns the total number of calls started.
+    /// Returns the total number of calls that were ever registered.
     pub(super) fn begun(&self) -> u64 {
         self.calls.lock().next
     }

@@ -14,10 +14,10 @@ use super::{Core, LocalDrive, SEGMENTS, blocks, large};
 use crate::format::fragment_file::{Geometry, HEAD_LEN};
 use crate::format::segment;
 
-/// On a drive whose reads seek, a prefetch counts as having waited for the disk if it takes longer
-/// than this plus 1 ns per byte.
+/// On a drive that has to seek, such as a hard disk, a prefetch counts as having waited for the
+/// disk if it takes longer than this plus 1 ns per byte.
 const MAX_QUICK_WITH_SEEKS: Duration = Duration::from_millis(3);
-/// The same threshold for flash, which stays below it even when busy.
+/// The corresponding threshold for flash, whose prefetches stay below it even under load.
 const MAX_QUICK_ON_FLASH: Duration = Duration::from_millis(100);
 
 impl LocalDrive {

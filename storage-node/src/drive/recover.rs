@@ -377,8 +377,8 @@ impl<'r> Replay<'r> {
         Ok(())
     }
 
-    /// Flushes the in-memory entries when there are enough. If that fails, all further entries stay
-    /// in memory.
+    /// Flushes the in-memory entries to the disk once they reach their limit. If that fails, all
+    /// further entries stay in memory.
     fn spill(&mut self) -> Result<(), Failure> {
         if !self.is_writable || !self.writer.is_full() {
             return Ok(());

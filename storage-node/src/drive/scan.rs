@@ -203,8 +203,8 @@ fn scan_one(
     })
 }
 
-/// Returns the records listed in a segment's summary. If it is unreadable, the caller scans the
-/// segment, which reports any error.
+/// Returns the records listed in a segment's summary, or `None` if the summary is unreadable. The
+/// caller then scans the segment, which reports any error.
 fn read_summary(file: &dyn DiskFile, generation: u64, file_len: u64) -> Option<Vec<Record>> {
     let read_last = |bytes: &mut [u8]| {
         let count = file.read_at(bytes, file_len.checked_sub(bytes.len() as u64)?);

@@ -2,9 +2,8 @@
 //! page cache.
 //!
 //! Sync times are not enough: a RAID controller's cache makes hard disk syncs fast, and a drive
-//! that receives no writes has no syncs to time.
-//! A drive is assumed to seek until its reads show otherwise. ZFS and
-//! NFS do not report cache misses, so they are always assumed to seek.
+//! that receives no writes has no syncs to time. A drive is assumed to seek until its reads show
+//! otherwise. ZFS and NFS do not report cache misses, so they are always assumed to seek.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -20,9 +19,9 @@ const QUICK_MISS: Duration = Duration::from_micros(1500);
 /// has mostly slow misses, but a hard disk has hardly any fast ones.
 const QUICK_SCORE: u8 = 12;
 const MAX_SCORE: u8 = 3 * QUICK_SCORE;
-/// Every cache miss is timed until there have been this many.
-/// After that, a drive that seeks times only one miss in
-/// `SAMPLE_EVERY`, because the separate read for the timing costs a hard disk an extra seek.
+/// Every cache miss is timed until there have been this many. After that, a drive that seeks times
+/// only one miss in `SAMPLE_EVERY`, because the separate read for the timing costs a hard disk an
+/// extra seek.
 const FIRST_MISSES: u64 = 8;
 const SAMPLE_EVERY: u64 = 32;
 

@@ -111,8 +111,8 @@ pub(super) async fn begin_file_change(
     id: &FragmentId,
 ) -> (FileChange, Result<(), StoreError>) {
     let change = core.index.begin_change(id);
-    // Also write a note when the index is due for a checkpoint. Only the log thread writes
-    // checkpoints, and on a drive without small fragments no other job would wake it.
+    // Also write the intent record (a note) when the index is due for a checkpoint. Only the log
+    // thread writes checkpoints, and on a drive without small fragments no other job would wake it.
     let logged = match change.needs_note || core.index.recent_len() >= core.config.index_changes {
         true => submit(core, log, |done| Job::Note(id.clone(), done)).await,
         false => Ok(()),

@@ -31,7 +31,8 @@ pub(crate) struct Segment {
     pub(crate) pinned: bool,
 }
 
-/// A tombstone that is needed while a segment in `oldest..=newest` exists.
+/// The segments that may hold the record that a tombstone deletes. The tombstone is needed while
+/// any segment in `oldest..=newest` exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TombstoneRange {
     pub(crate) oldest: u64,
@@ -118,7 +119,7 @@ impl Segment {
         self.needed_bytes() * 2 < self.len
     }
 
-    /// Whether it is certain that none of its records is needed.
+    /// Whether it is certain that none of the segment's records is needed.
     pub(super) fn is_dead(&self) -> bool {
         self.needed_bytes() == 0 && self.tombstones.count == self.tombstones.sample.len() as u64
     }

@@ -18,7 +18,7 @@ use crate::format::segment;
 use crate::scrub::ScrubProgress;
 use crate::scrub::cursor::{self, Cursor, CursorFiles};
 
-/// Bytes read at once. Any disk needs well under 0.1 s for them.
+/// The bytes that one call reads. Any disk reads this much in well under 0.1 s.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// The result of verifying one piece of a fragment.

@@ -19,7 +19,7 @@ pub enum AsyncFileStore {
 }
 
 impl AsyncFileStore {
-    /// The longest file that is read.
+    /// The maximum size of a file that can be read.
     pub const MAX_BYTES: usize = 16 << 20;
 
     async fn on_disk<T: Send + 'static>(

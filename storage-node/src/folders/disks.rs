@@ -21,7 +21,7 @@ use super::paths_in;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DiskId {
     file_system: Kind,
-    /// The whole block devices under it, by their folders in sysfs.
+    /// The whole disks (not partitions) that the file system is on, as their folders in sysfs.
     devices: BTreeSet<PathBuf>,
 }
 

@@ -224,8 +224,8 @@ fn join_paths(paths: &[PathBuf]) -> String {
     paths.join(", ")
 }
 
-/// Returns the original's drive folders: those below it, and those that the metadata records
-/// outside this data folder.
+/// Returns the original's drive folders: the folders below its `drives` folder, and the recorded
+/// drive paths that are outside this data folder. `look` lists the original with a timeout.
 fn folders_of(original: &Path, data: &Path, known: &[Drive]) -> io::Result<HashSet<FolderId>> {
     let drives = original.join(DRIVES);
     let below = look(original, move || paths_in(&drives))?.into_iter();

@@ -38,7 +38,7 @@ pub(crate) struct Checkpoint {
     /// The identity file's inode number. It differs on a file-by-file copy of the drive. The
     /// checkpoint is then not used, because the files may have been copied at different moments.
     pub(crate) inode: u64,
-    /// See [`super::run::RunId`].
+    /// The index's random id, which its runs repeat. See [`super::run::RunId`].
     pub(crate) index: u64,
     pub(crate) last_flush: u64,
     /// The runs include the effect of every record before this position.

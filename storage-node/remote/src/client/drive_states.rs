@@ -64,7 +64,8 @@ impl std::fmt::Display for DriveConflict {
 }
 
 impl DriveStates {
-    /// Builds the state of the drives of `members` from their nodes' latest status.
+    /// Builds the state of the drives of `members` from their nodes' latest status. A node's status
+    /// is its `view`, and `shown` is a drive as the node reports it.
     pub(super) fn of(members: &Members, links: &[Arc<Link>], zones: &Zones) -> Self {
         let views = links.iter().map(|link| {
             let known = (link, usable_view(link, members), link.last_view());

@@ -1,5 +1,6 @@
 //! Reads and writes the small files that storage nodes keep for the recovery of the metadata: the
-//! manifests of backups (`manifest_stores` in the protocol's paths), and the files of the journal.
+//! manifests that locate backups (`slips` in the protocol's paths), and the files of the journal
+//! (the metadata's continuous backup).
 
 use std::io;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! The link to one node: its address, its connection pools, and its latest status.
 //!
 //! The node is polled every second. Its *view* is the status that it returned, and its *session* is
-//! a random id of its current start. Each request names the *epoch* of this process's database, so
-//! that the node can refuse a database that was replaced.
+//! a random id that it chooses at each start. Each request names the *epoch* of this process's
+//! database, an id that changes when the database is restored or replaced. The node can therefore
+//! refuse a process with an outdated database.
 
 mod marks;
 mod pools;
@@ -114,8 +115,8 @@ impl NodeClock {
         }
     }
 
-    /// Returns what the node's clock shows once `passed` has elapsed since this reading, as the
-    /// header value `SESSION/MS`.
+    /// Returns what the node's clock shows at the given time after this reading, as the header
+    /// value `SESSION/MS`.
     fn after(self, passed: Duration) -> HeaderValue {
         let ms = self.running_ms.saturating_add(passed.as_millis() as u64);
         let text = HeaderValue::from_str(&format!("{}/{ms}", self.session));
@@ -201,8 +202,8 @@ impl Link {
                 });
             }
             // The poll timed out, but blocks from the node kept arriving meanwhile. The network is
-            // saturated and the node is not offline, so this failure never counts as more than the
-            // first.
+            // saturated and the node is not offline, so the count of failures is not raised above
+            // 1.
             Err(_) if started.elapsed() >= POLL_TIMEOUT && received_bytes() > received_before => {
                 state.failed = state.failed.max(1);
             }
@@ -435,8 +436,8 @@ impl Link {
         }
     }
 
-    /// Sends a GET whose body is read without a copy. Returns `None` if it has to be repeated with
-    /// [`Link::send`].
+    /// Sends a GET whose body is read without a copy. Returns `None` if the request has to be
+    /// repeated with [`Link::send`].
     pub(super) async fn get_direct(
         &self,
         path: &str,

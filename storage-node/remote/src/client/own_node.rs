@@ -1,11 +1,11 @@
 //! Reads and writes the drives of a node in the same process, without the network.
 //!
 //! The node is still polled over the network, which authenticates both sides. A poll returns the
-//! node's *session id*, a random number chosen at each start. The drives are used directly only
-//! while the last poll of the address in the metadata returned the session id of this process's own
-//! node. So a machine that is a clone, was removed or had its certificate revoked cannot use even
-//! its own drives. Each direct read and write still passes the node's checks against outdated
-//! databases and former lease holders.
+//! node's *session id*, a random number chosen at each start. This process polls the node's address
+//! as the metadata records it. It uses the drives directly only while the last poll returned the
+//! session id of its own node. So a machine that is a clone, was removed or had its certificate
+//! revoked cannot use even its own drives. Each direct read and write still passes the node's
+//! checks against outdated databases and former lease holders.
 
 use std::sync::{Arc, Weak};
 
@@ -26,8 +26,8 @@ impl RemoteStore {
         *self.shared.own_node.write() = node;
     }
 
-    /// Returns the node's store, if `link` leads to this process. Fails if the node rejects the
-    /// request.
+    /// Returns the node's store, if `link` leads to the node in this process. Fails if the node
+    /// rejects the request.
     pub(super) async fn own_store(
         &self,
         link: &Link,

@@ -11,7 +11,8 @@ const SAMPLES: usize = 16;
 /// own traffic may then explain a slow response.
 const BUSY_BYTES: u64 = 1 << 20;
 const BUSY_REQUESTS_PER_SAMPLE: u32 = 32;
-/// From this round-trip time on, connections are opened in advance.
+/// A node with at least this round-trip time counts as far. Connections to it are opened in
+/// advance.
 const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// The latest round trips to one node.

@@ -38,8 +38,8 @@ use crate::spool::{
 const RENEW_EVERY: Duration = Duration::from_millis(250);
 const _: () = assert!(4 * RENEW_EVERY.as_millis() <= CLAIM_TIMEOUT.as_millis());
 
-/// How long a node may send nothing to this process before it counts as failed. A lookup that waits
-/// for another reader's claim gets `MAX_LOOKUP_WAIT` in addition.
+/// How long a node may go without sending anything to this process before it counts as failed. A
+/// lookup that waits for another reader's claim gets `MAX_LOOKUP_WAIT` in addition.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
 /// Timeout for one request to a node that keeps delivering. Many readers of one chunk share that
@@ -69,7 +69,7 @@ struct SpoolNode {
 struct NodeState {
     /// The ids of the claims that this process holds on the node.
     held: HashSet<u64>,
-    /// What the next renewal message will report. Its list of held claims is filled in when it is
+    /// The contents of the next renewal message. Its list of held claims is filled in when it is
     /// sent.
     next_renewal: Renewal,
     is_renewing: bool,

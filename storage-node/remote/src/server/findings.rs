@@ -1,4 +1,5 @@
-//! The scrubs' findings that no worker has recorded yet.
+//! Queues the missing and damaged fragments (findings) that the scrubs report, until a worker
+//! records them.
 //!
 //! A node has no database, so a worker fetches its findings in batches and queues them for repair.
 //! A scrub waits for the worker when the batch is full, and also before it saves its position. A

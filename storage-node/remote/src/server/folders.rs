@@ -26,7 +26,8 @@ impl DriveFolder {
     }
 }
 
-/// Returns the drive in a folder, or `None` if the folder is new or its disk is not mounted.
+/// Returns the drive in a folder, or `None` if the folder is new or its disk is not mounted. `look`
+/// reads the folder with a timeout, in case its disk hangs.
 pub(super) async fn find(folder: &Path) -> Result<Option<DriveFolder>, NodeError> {
     let path = folder.to_owned();
     let probed = path.clone();

@@ -123,7 +123,8 @@ async fn read(
     Ok(with_blocks(first, blocks))
 }
 
-/// Responds with stored checksums and unverified blocks, straight from the page cache. `None` if that is not possible.
+/// Responds with stored checksums and unverified blocks, spliced straight from the page cache.
+/// Returns `None` if splicing is not possible.
 async fn splice(
     store: &LocalStore,
     drive: DriveId,

@@ -1,5 +1,5 @@
-//! Serves the marks of a node's drives, and rejects processes whose database is in an older or
-//! foreign epoch.
+//! Serves the marks of a node's drives, and rejects processes whose database is in an older epoch,
+//! or in a foreign one (the same number with another id).
 //!
 //! A *mark* is a counter that a drive and the database both record, so that a rollback of either is
 //! detected. Each mark carries an *epoch*, which rises whenever a restored or promoted database
@@ -91,7 +91,7 @@ impl Marks {
         Ok(())
     }
 
-    /// The marks of those drives that can be read.
+    /// Returns the marks of the `drives`, omitting any that can't be read.
     pub(super) async fn read_all(
         &self,
         store: &Arc<LocalStore>,

@@ -290,7 +290,8 @@ impl Node {
         let mut file_stores = store.file_stores(FileStoreFolder::Fence).into_iter();
         if let Some(file_store) = file_stores.find(|file_store| file_store.drive() == found.id) {
             let fences = Arc::clone(&self.fences);
-            // A fence that can't be read now is read at the drive's first delete.
+            // Load the drive's fence (the highest lease generation that wrote to it). If that fails
+            // now, it is loaded at the drive's first delete.
             self.tasks
                 .spawn(async move { fences.load(file_store).await.is_ok() });
         }
@@ -441,8 +442,8 @@ impl Node {
     }
 }
 
-/// Whether the drive is readable and its folder holds it now. Its state may be a second old, and a disk can be
-/// swapped in that time.
+/// Whether the drive is readable and is still in its folder. The folder is read again because the
+/// drive's state may be a second old, and a disk can be swapped in that time.
 async fn is_in_place(drive: Option<&Drive>) -> Result<bool, NodeError> {
     let Some(drive) = drive.filter(|it| it.state.readable()) else {
         return Ok(false);

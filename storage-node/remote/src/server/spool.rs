@@ -44,7 +44,7 @@ const MAX_LIST_BYTES: usize = 1 << 20;
 /// The spooled blocks of one node.
 pub(super) struct Spool {
     index: Mutex<Index>,
-    /// Wakes the lookups that wait.
+    /// Wakes the lookups that wait for a pending block.
     changed: Notify,
     threads: Arc<Semaphore>,
     hit_bytes: AtomicU64,

@@ -1,4 +1,5 @@
-//! Counts what the calls to a simulated disk would cost a hard disk with a cold cache.
+//! Counts the seeks that the calls to a simulated disk would cause on a hard disk with a cold
+//! cache.
 
 use std::collections::HashSet;
 use std::ops::Range;

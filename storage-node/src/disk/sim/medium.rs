@@ -180,7 +180,7 @@ impl Medium {
         }
     }
 
-    /// Counts a sync. A sync that the power cut interrupts makes nothing durable.
+    /// Counts a sync. Fails if the power is cut during it, and the sync then makes nothing durable.
     pub(super) fn begin_sync(&mut self) -> io::Result<bool> {
         if self.count() {
             Ok(true)
@@ -370,7 +370,8 @@ impl Medium {
         }
     }
 
-    /// Reads clean pages from the disk again.
+    /// Reloads the clean pages from the durable contents, as if they had been evicted from the
+    /// cache.
     pub(super) fn evict_clean_pages(&mut self, inode: u64) -> io::Result<()> {
         let file = self.file(inode)?;
         if !file.len_dirty {

@@ -38,7 +38,8 @@ impl Index {
         self.inner.read().changing.contains_key(id)
     }
 
-    /// Records that a file exists or not. The index must currently say the opposite.
+    /// Records that a fragment's file was created (`is_present`) or removed. The index must not
+    /// have this state yet.
     pub(in crate::drive) fn set_file(&self, id: FragmentId, is_present: bool) {
         self.inner.write().set_file(id, is_present);
     }

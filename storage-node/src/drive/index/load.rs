@@ -77,7 +77,8 @@ pub(in crate::drive) fn load(owner: &IndexOwner) -> Result<Option<LoadedIndex>, 
 
 /// Removes all checkpoints and runs, durably.
 pub(in crate::drive) fn discard(tree: &Tree) -> Result<(), Failure> {
-    // Oldest first, so that a crash never leaves an older one as the newest.
+    // Remove the oldest checkpoint first, so that a crash never leaves an outdated one as the
+    // newest.
     for number in checkpoints(tree)? {
         tree.remove(STAGING, &checkpoint::file_name(number))?;
     }

@@ -29,7 +29,8 @@ pub(super) struct MergeIterator {
 }
 
 impl MergeIterator {
-    /// `runs` are oldest first, and older than `recent`, whose keys are all above `after`.
+    /// Merges `runs`, which are ordered oldest first, with the newer `recent` entries. Only keys
+    /// above `after` are returned, and `recent` must contain no others.
     pub(super) fn new(
         recent: Vec<Entry>,
         runs: &[Arc<Run>],

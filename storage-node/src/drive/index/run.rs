@@ -25,7 +25,7 @@ pub(super) struct Run {
     path: String,
     /// The fences (the first key of each page, and the last key), the Bloom filter and the trailer.
     tail: Vec<u8>,
-    /// All pages, if the run is short.
+    /// All pages of the run, if it is small enough to be kept in memory.
     resident: Option<Vec<u8>>,
 }
 

@@ -270,8 +270,8 @@ impl IndexWriter {
         Ok(())
     }
 
-    /// Starts merging a run with all newer runs once their total size reaches its own, so that
-    /// sizes at least double with age.
+    /// Starts merging a run with all newer runs once their total size reaches that run's size. Run
+    /// sizes therefore grow geometrically with age.
     fn begin_merge(&mut self) -> Option<Result<Merge, WriteError>> {
         self.should_find_merge = false;
         let (mut older, is_logging) = {

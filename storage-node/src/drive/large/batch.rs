@@ -12,7 +12,8 @@ use holdfast_types::memory::scaled;
 use crate::disk::Cache;
 
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// A shorter batch goes through the page cache, which merges it with the next ones.
+/// A batch shorter than this goes through the page cache, which merges it with the following
+/// batches.
 const MIN_DIRECT_BYTES: usize = 256 << 10;
 
 /// The memory budget for all batches of this process.

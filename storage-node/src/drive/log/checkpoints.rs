@@ -11,7 +11,8 @@ use super::Appender;
 use crate::drive::index::WriteError;
 use crate::format::segment::Position;
 
-/// A checkpoint is due when the log has grown by `index_changes` times this: 2 GiB by default.
+/// A checkpoint is due when the log has grown by this many bytes times the `index_changes` setting:
+/// 2 GiB by default.
 const LOG_BYTES_PER_CHANGE: u64 = 16 << 10;
 /// A record moved by compaction counts as this many changes. Moves are the only records whose
 /// replay needs an index lookup on the disk, so they slow the next opening most.

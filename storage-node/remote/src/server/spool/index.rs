@@ -2,8 +2,8 @@
 //! no I/O.
 //!
 //! The *spool* caches blocks that were read from other regions, in one file for each *chunk* (a
-//! fixed-size range of a blob). A *claim* is one reader's promise to fetch and upload a missing
-//! block, for which the other readers wait.
+//! fixed-size range of a blob). A *claim* makes one reader responsible for fetching and uploading a
+//! missing block. The block is pending for other readers, which wait for it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -17,19 +17,19 @@ use tokio::time::Instant;
 use crate::frame::CHECKSUM_LEN;
 use crate::spool::{CLAIM_TIMEOUT, Lookup, Renewal};
 
-/// The spool uses a fiftieth of each drive that has at least a twentieth free.
+/// The spool may use 2% of the capacity of each drive that has more than 5% free.
 const CAPACITY_DIVISOR: u64 = 50;
 const MIN_FREE_DIVISOR: u64 = 20;
 
-/// These bound the index to about 100 MiB of memory.
+/// These two limits keep the index below about 100 MiB of memory.
 const MAX_BYTES: u64 = 256 << 30;
 const MAX_CHUNKS: usize = 100_000;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The idle timeout of a *released* blob, meaning one of which this region now has its own copy.
-/// The chunks are kept briefly for running downloads. These check for a local copy every two
-/// seconds, and slow ones less often.
+/// The idle timeout of the chunks of a *released* blob: a blob of which this region now has its own
+/// copy. The chunks are kept briefly for running downloads, which check for a local copy every two
+/// seconds, or less often if they are slow.
 const RELEASE_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) type Checksum = [u8; CHECKSUM_LEN];
