@@ -1,5 +1,5 @@
-//! Revokes the grants in bucket policies and trust policies to a user or role that was deleted or
-//! renamed.
+//! When a user or role is deleted or renamed, revokes what bucket policies and trust policies grant
+//! to its former name.
 //!
 //! Otherwise the next owner of the name would inherit the grants. AWS replaces such a principal
 //! with its unique id. Here `user/ann` becomes `gone/ann`, which matches no caller. The replacement

@@ -25,8 +25,8 @@ pub enum Treatment {
     Ignored,
 }
 
-/// Each entry has a name pattern, the value that needs no handling, and the handling of all other
-/// values. The first match is used.
+/// Each entry has a name pattern, a neutral value, and the treatment of all other values. The
+/// neutral value, such as `off`, asks for nothing that needs handling. The first match is used.
 #[rustfmt::skip]
 const VARIABLES: &[(&str, &str, Treatment)] = &[
     ("MINIO_ROOT_USER*", "", Translated),
@@ -77,7 +77,8 @@ pub fn switch(value: &str) -> Option<bool> {
     }
 }
 
-/// Returns how to handle a variable with this value, and the value that needs no handling.
+/// Returns the treatment of an environment variable with this value, and the variable's neutral
+/// value (the one that needs no handling).
 pub fn variable(name: &str, value: &str) -> (Treatment, &'static str) {
     let Some(&(_, neutral, treatment)) = VARIABLES.iter().find(|it| action_matches(it.0, name))
     else {

@@ -35,12 +35,13 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Reaches other stores at the addresses of their links.
+    /// Creates an engine that connects to other stores at the addresses of their links.
     pub fn new(gateway: Gateway) -> Self {
         Self::attach(gateway, &Remotes::new(None))
     }
 
-    /// Gives the requests of all links to `transport`, so that the other store can be in this process.
+    /// Creates an engine that sends the requests of all links through `transport`, so that the
+    /// other store can be in this process.
     pub fn with_transport(gateway: Gateway, transport: impl Transport + 'static) -> Self {
         Self::attach(gateway, &Remotes::new(Some(Client::new(transport))))
     }

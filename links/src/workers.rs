@@ -32,7 +32,7 @@ const CONCURRENT_IMPORTS: usize = 8;
 const RETRY: Backoff = Backoff::from_millis(500, 15_000);
 const COMPARE_EVERY_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The reason why transfers wait, if an operator has paused their worker.
+/// If an operator has paused the worker, returns a message that explains why its transfers wait.
 #[boxed]
 pub async fn pause_notice(
     metadata: &Metadata,
@@ -45,7 +45,8 @@ pub async fn pause_notice(
         .then(|| format!("the worker is paused: run `holdfast admin worker resume {worker}`")))
 }
 
-/// The region of each running worker process.
+/// Returns the region of each running worker process. `first` is the cluster's first region, which
+/// is assumed for a process that reports none.
 pub fn regions_with_workers<'a>(
     processes: &'a [ProcessHeartbeat],
     first: &'a Region,
@@ -64,9 +65,9 @@ async fn pause(is_in_use: bool) {
     tokio::time::sleep(Duration::from_millis(if is_in_use { 200 } else { 1000 })).await;
 }
 
-/// Returns the settings of all links by name. A job is restarted when those of its link change.
-/// Temporary keys are left out, so that a renewal restarts nothing: the new key is passed to the
-/// open connection instead.
+/// Returns the settings of all links by name. A job is restarted when the settings of its link
+/// change. Temporary keys are left out, so that a renewal restarts nothing: the new key is passed
+/// to the open connection instead.
 async fn links_by_name(engine: &Engine) -> Result<HashMap<Option<String>, Link>, WorkError> {
     let mut links = HashMap::new();
     for link in engine.metadata.links(None).await? {
@@ -78,7 +79,7 @@ async fn links_by_name(engine: &Engine) -> Result<HashMap<Option<String>, Link>,
     Ok(links)
 }
 
-/// Copies and verifies the buckets that are imported into its region.
+/// Copies and verifies the buckets that are imported into this worker's region.
 pub struct ImportWorker {
     metadata: Metadata,
     engine: Engine,
@@ -87,7 +88,7 @@ pub struct ImportWorker {
 }
 
 impl ImportWorker {
-    /// The worker `import`.
+    /// Creates the worker `import`.
     pub fn new(metadata: Metadata, engine: Engine) -> Self {
         Self {
             metadata,
@@ -205,7 +206,7 @@ pub struct LinkWorker {
 }
 
 impl LinkWorker {
-    /// The worker `links`.
+    /// Creates the worker `links`.
     pub fn new(metadata: Metadata, engine: Engine, first_region: Region) -> Self {
         Self {
             metadata,

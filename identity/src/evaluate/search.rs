@@ -23,7 +23,8 @@ pub(super) struct Search<'a> {
     /// read restrictions apply to it.
     pub(super) bases: &'a [BaseBucket],
     pub(super) context: Context<'a>,
-    /// The provider's account and name, if the sender has a token instead of an identity.
+    /// If the sender has an OpenID Connect token instead of an identity: the account and name of
+    /// the token's provider.
     pub(super) provider: Option<(AccountId, &'a str)>,
 }
 
@@ -86,8 +87,9 @@ impl<'a> Search<'a> {
             .map(|(cited, _)| cited)
     }
 
-    /// Returns an Allow that names the sender at least as directly as `named`, or `NeedsObject` if
-    /// one may apply.
+    /// Returns an Allow that applies and names the sender at least as directly as `named`, or
+    /// `NeedsObject` if that depends on the object. Otherwise the error has the first Allow that
+    /// failed only on a condition, if there is one.
     pub(super) fn allow(
         &self,
         all: impl IntoIterator<Item = NamedPolicy<'a>>,

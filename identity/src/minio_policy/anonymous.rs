@@ -48,9 +48,10 @@ pub(super) fn is_required(condition: &Value) -> bool {
     condition["StringEquals"]["aws:PrincipalType"] == "Anonymous"
 }
 
-/// Finds a condition key that makes a test behave differently here than in MinIO. When a request
-/// lacks the key, MinIO substitutes a value (see [`NEVER_ABSENT`]) and Holdfast does not. Returns
-/// the key if the test then has the result `here` in Holdfast, and the opposite in MinIO.
+/// Finds a condition key that makes a test behave differently in Holdfast than in MinIO. When a
+/// request lacks the key, MinIO substitutes a value (see [`NEVER_ABSENT`]) and Holdfast does not.
+/// Returns the key if the test's result is then `holdfast_result` in Holdfast, and the opposite in
+/// MinIO.
 pub(super) fn key_that_differs(condition: &Value, here: bool) -> Option<&'static str> {
     tests(condition).find_map(|(operator, key, values)| {
         let (key, value) = NEVER_ABSENT

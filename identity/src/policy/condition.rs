@@ -174,8 +174,8 @@ impl Condition {
         }
     }
 
-    /// Compares one value. A Deny also matches a tag, user or storage class name in another letter
-    /// case, and a principal with another path.
+    /// Compares one value. In a Deny, a tag key, user name or storage class also matches in another
+    /// letter case, and a principal's ARN also matches with another path.
     fn compare(
         &self,
         value: &str,

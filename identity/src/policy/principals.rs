@@ -63,8 +63,8 @@ impl Principals {
         })
     }
 
-    /// Returns how the principals name `identity`. `NotPrincipal` exempts only callers that it
-    /// names directly, so an account's ARN exempts the root but not the users.
+    /// Returns how directly the element names `identity`. `NotPrincipal` exempts only callers that
+    /// it names directly, so an account's ARN exempts the root but not the users.
     pub(super) fn name(&self, identity: Option<&Identity>, effect: Effect) -> Named {
         if effect.restricts(self.is_negated)
             && identity.is_some_and(|caller| self.entries.iter().any(|it| it.resolves_to(caller)))
@@ -79,8 +79,8 @@ impl Principals {
         }
     }
 
-    /// Returns how the principals name the bearer of a provider's token. `*` counts only for a
-    /// Deny.
+    /// Returns how directly the element names the bearer of a token from this OpenID Connect
+    /// provider. `*` counts only for a Deny.
     pub(super) fn name_provider(&self, account: AccountId, name: &str) -> Named {
         let named = self.entries.iter().map(|entry| match entry {
             Entry::Provider(own_account, own)

@@ -20,11 +20,12 @@ const SHARED_CLAIMS: [&str; 6] = ["aud", "azp", "email_verified", "iss", "nonce"
 const COMMON_PREFIXES: [&str; 2] = ["repo:", "project_path:"];
 
 impl AccessPolicy {
-    /// Checks that a trust policy names the subjects of each provider by a standard claim, or by one for which
-    /// `is_configured(provider, claim)` holds, and that it names the owner of each repository.
+    /// Checks that a trust policy restricts the subjects of each provider by a condition on a
+    /// claim. The claim must be a standard one, or one for which `is_configured(provider, claim)`
+    /// is true. Also checks that no subject pattern has a wildcard in a repository's owner.
     ///
     /// # Errors
-    /// The first statement that does not.
+    /// The first statement that fails a check.
     pub fn check_subject_claims(
         &self,
         is_configured: impl Fn(&str, &str) -> bool,

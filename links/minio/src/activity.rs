@@ -14,7 +14,7 @@ use crate::{SYSTEM_FOLDER, Volume};
 /// Two intervals of an idle server's drive tests, plus a margin.
 const MIN_QUIET_TIME: Duration = Duration::from_secs(35);
 
-/// The traces of MinIO's last work.
+/// A summary of MinIO's temporary folders, which shows when MinIO last ran.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Activity {
     /// A hash of the names and modification times in MinIO's temporary folders. It changes whenever

@@ -30,7 +30,8 @@ const VERSIONING_ENABLED: &str =
 pub struct Bucket {
     /// Milliseconds since 1970; 0 if the bucket is only a folder.
     pub created_ms: u64,
-    /// The documents of the settings that it has, by the name of their subresource.
+    /// The bucket's configuration documents, by the name of their S3 subresource, such as
+    /// `lifecycle`.
     pub documents: BTreeMap<&'static str, String>,
 }
 

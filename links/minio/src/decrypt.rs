@@ -80,7 +80,7 @@ impl Secret {
         LessSafeKey::new(UnboundKey::new(algorithm, &self.0).expect("both ciphers take 32 bytes"))
     }
 
-    /// Opens the package at `index` of a stream.
+    /// Decrypts the package at `index` of a stream.
     fn open_package(&self, header: &[u8], body: Vec<u8>, index: u32) -> Option<Vec<u8>> {
         let (associated, nonce) = header.split_first_chunk::<4>()?;
         let algorithm = match associated[..2] {
@@ -95,7 +95,7 @@ impl Secret {
         open(&self.cipher(algorithm), &nonce, associated, body)
     }
 
-    /// Opens a stream of one package, such as a sealed key or an ETag.
+    /// Decrypts a stream of one package, such as an encrypted key or ETag.
     pub(crate) fn open_short(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         let (header, body) = sealed.split_at_checked(HEADER_LEN)?;
         self.open_package(header, body.to_vec(), 0)
@@ -146,7 +146,7 @@ impl StaticKey {
         format!("{}:{}", self.name, STANDARD.encode(self.secret.0))
     }
 
-    /// A key for another purpose, in Base64. It reveals nothing about this one.
+    /// Derives a key for `purpose`, in Base64. The derived key reveals nothing about this key.
     pub fn derived(&self, purpose: &str) -> String {
         STANDARD.encode(self.secret.derive(&[purpose.as_bytes()]).0)
     }
@@ -167,7 +167,7 @@ impl StaticKey {
                 (bytes.to_vec(), iv.to_vec(), nonce.to_vec())
             }
         };
-        // Those releases chose ChaCha20 on a processor without AES instructions.
+        // The releases that wrote JSON chose ChaCha20 on a processor without AES instructions.
         let cipher = match json.is_some_and(|it| it["aead"] == "ChaCha20Poly1305") {
             true => (self.secret.hchacha20(iv.try_into().ok()?)).cipher(&CHACHA20_POLY1305),
             false => self.secret.derive(&[&iv]).cipher(&AES_256_GCM),
@@ -209,7 +209,7 @@ impl StaticKey {
             .map(Secret)
     }
 
-    /// Opens a file below `config/`, whose first byte is 1.
+    /// Decrypts a file below `config/`. An encrypted file begins with the byte 1.
     pub(crate) fn open_config(&self, path: &str, file: &[u8]) -> Option<Vec<u8>> {
         let (len, rest) = file.strip_prefix(&[1])?.split_first_chunk::<4>()?;
         let (header, body) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
@@ -237,7 +237,8 @@ impl StaticKey {
     }
 }
 
-/// JSON as Go writes it, since these bytes are authenticated.
+/// Encodes the map exactly as Go's JSON encoder does, because the bytes are authenticated as
+/// associated data.
 fn go_json(map: &BTreeMap<String, String>) -> String {
     let quoted = |text: &str| {
         let escape = |letter: char| match letter {

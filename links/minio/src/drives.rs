@@ -26,7 +26,8 @@ pub(crate) struct Set {
 #[derive(Clone)]
 pub(crate) struct Drive {
     pub(crate) root: PathBuf,
-    /// MinIO was still filling this replaced drive, so a file that it lacks proves nothing.
+    /// MinIO was still rebuilding this replaced drive, so a file that is missing on it may exist on
+    /// other drives.
     pub(crate) is_healing: bool,
 }
 
@@ -51,7 +52,7 @@ fn format_file(folder: &Path, system: &str) -> PathBuf {
     folder.join(system).join("format.json")
 }
 
-/// `None` if the drive is empty or the file is damaged.
+/// Reads a drive's `format.json`. Returns `None` if the drive is empty or the file is damaged.
 fn read_format(folder: &Path, system: &str) -> Result<Option<Format>> {
     let path = format_file(folder, system);
     let bytes = match fs::read(&path) {
@@ -80,7 +81,8 @@ fn read_format(folder: &Path, system: &str) -> Result<Option<Format>> {
     Ok(parse())
 }
 
-/// The deployment's id and its sets. `system` is the name of MinIO's own folder.
+/// Returns the deployment's id and its erasure sets. `system` is the name of MinIO's system folder,
+/// normally `.minio.sys`.
 pub(crate) fn find(folders: &[PathBuf], system: &str) -> Result<(String, Vec<Set>)> {
     let (mut deployment, mut sets) = (None, BTreeMap::<Vec<String>, Set>::new());
     let mut seen = BTreeMap::new();
@@ -152,7 +154,8 @@ impl Volume {
         Ok(sets)
     }
 
-    /// The number of drives of each erasure set, with the missing ones, in the order of the folders.
+    /// Returns the number of drives of each erasure set, including missing drives, in the order of
+    /// the folders.
     pub fn set_widths(&self) -> Vec<usize> {
         let position = |set: &&Set| {
             let first = set.drives.first();
@@ -193,7 +196,7 @@ impl Volume {
     }
 }
 
-/// The subfolders of a folder. A folder that does not exist has none.
+/// Calls `visit` with the name of each subfolder. A folder that does not exist has no subfolders.
 pub(crate) fn for_each_subfolder(path: &Path, mut visit: impl FnMut(&str)) -> std::io::Result<()> {
     let entries = match fs::read_dir(path) {
         Err(error) if is_absent(&error) => return Ok(()),

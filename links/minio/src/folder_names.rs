@@ -124,7 +124,8 @@ impl Window {
 
 struct Cached {
     path: String,
-    /// The value of [`crate::Activity::stamp`] before the window was read.
+    /// The value of [`crate::Activity::stamp`] before the window was read. It changes when MinIO
+    /// runs, which invalidates the entry.
     stamp: String,
     read_at: Instant,
     window: Arc<Window>,

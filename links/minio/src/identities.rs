@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::listing::ListQuery;
 use crate::{Error, Result, SYSTEM_FOLDER, Volume};
 
-/// The policies that MinIO has without a file, and their S3 actions.
+/// MinIO's built-in policies, which are not stored in files, and their S3 actions.
 const BUILT_IN: [(&str, &[&str]); 4] = [
     ("consoleAdmin", &["s3:*"]),
     ("readonly", &["s3:GetBucketLocation", "s3:GetObject"]),

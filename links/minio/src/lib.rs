@@ -67,7 +67,8 @@ impl Error {
 /// The drives of one MinIO.
 pub struct Volume {
     folders: Vec<PathBuf>,
-    /// The name of MinIO's own folder, which changes when the volume is retired.
+    /// The name of MinIO's system folder. Retiring the volume, once all buckets are imported,
+    /// renames that folder.
     system: &'static str,
     id: String,
     sets: Vec<Set>,

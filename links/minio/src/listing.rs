@@ -21,11 +21,12 @@ pub struct ListQuery<'a> {
     pub prefix: &'a str,
     /// Groups keys into common prefixes.
     pub delimiter: Option<&'a str>,
-    /// Only later keys and common prefixes.
+    /// Only keys and common prefixes that sort after this.
     pub after: &'a str,
-    /// Also older versions and delete markers.
+    /// Whether to include noncurrent versions and delete markers.
     pub has_versions: bool,
-    /// The page ends with the key at which it has this many entries.
+    /// The page ends after the key that brings it to this many entries. A key's versions are never
+    /// split over pages.
     pub limit: usize,
 }
 
@@ -49,7 +50,7 @@ struct Walk<'a> {
     sets: Vec<Set>,
     stamp: String,
     query: ListQuery<'a>,
-    /// Only later keys are wanted.
+    /// The walk skips all keys up to and including this one.
     cursor: String,
     entries: usize,
     page: Page,
@@ -119,7 +120,7 @@ impl Volume {
     }
 }
 
-/// Sorts after every key with this prefix that a file system can store.
+/// Returns a string that sorts after every key with this prefix that a file system can store.
 fn upper_bound(prefix: &str) -> String {
     format!("{prefix}{}", char::MAX.to_string().repeat(64))
 }
@@ -196,7 +197,8 @@ impl Walk<'_> {
         Ok(Continue(()))
     }
 
-    /// Breaks if the key has an entry that no longer fits on the page.
+    /// Adds the key's versions, or its common prefix, to the page. Returns `Break` if there is
+    /// something to add and the page is full.
     fn key(&mut self, key: &str) -> Result<ControlFlow<()>> {
         if *key <= *self.cursor || !key.starts_with(self.query.prefix) {
             return Ok(Continue(()));

@@ -1,4 +1,5 @@
-//! Lookups in MessagePack values. A missing field is `Nil`, so chains of lookups need one check.
+//! Lookups in MessagePack values. A missing field is `Nil`, so a chain of lookups needs only one
+//! check at its end.
 
 use rmpv::ValueRef;
 

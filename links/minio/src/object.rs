@@ -25,7 +25,7 @@ const CONTENT_HEADERS: [&str; 7] = [
     "expires",
     "x-amz-storage-class",
 ];
-/// MinIO's flag of each checksum, its header, and its length.
+/// For each checksum algorithm: MinIO's flag bit, the S3 header, and the digest's length.
 const CHECKSUMS: [(u64, &str, usize); 5] = [
     (2, "x-amz-checksum-sha256", 32),
     (4, "x-amz-checksum-sha1", 20),
@@ -58,7 +58,7 @@ pub struct Object {
     pub summary: Summary,
     /// The size of each part.
     pub part_sizes: Vec<u64>,
-    /// Why its bytes can't be read, with the next step.
+    /// If the version's bytes can't be read: the reason, with advice for the operator.
     pub obstacle: Option<String>,
     stored: QuorumVersion,
     key: Option<Secret>,
@@ -197,7 +197,7 @@ impl Object {
         visible.map(|(name, value)| (name.as_str(), &value[..]))
     }
 
-    /// Its tags, encoded like a query.
+    /// The tags, encoded like a URL's query string.
     pub fn tags(&self) -> &[u8] {
         self.stored
             .record
@@ -211,7 +211,8 @@ impl Object {
         decrypt::is_encrypted(&self.stored.record)
     }
 
-    /// The header and the digest of the checksum that its client sent, if that covers all its bytes.
+    /// Returns the header name and digest of the checksum that the uploader sent, unless it is a
+    /// checksum of the parts' checksums.
     pub fn checksum(&self) -> Option<(&'static str, Vec<u8>)> {
         let stored = self.stored.record.system.get("crc")?;
         let plain = match self.is_encrypted() {
@@ -303,7 +304,8 @@ impl Volume {
             .collect()
     }
 
-    /// The content of an object in MinIO's own folder. Any failure concerns the whole volume.
+    /// Reads an object in MinIO's system folder. Any failure is reported as an error of the whole
+    /// volume.
     pub(crate) fn system_file(&self, path: &str) -> Result<Option<Vec<u8>>> {
         let unreadable = |cause: &dyn std::fmt::Display| {
             Error::Volume(format!(

@@ -33,7 +33,8 @@ pub struct Sample {
     pub first: Vec<String>,
 }
 
-/// The data on the drives that a comparison of the listed versions never reads.
+/// The data on the drives that no listing shows, and that an import therefore neither copies nor
+/// verifies.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Leftovers {
     /// Files that belong to no object.
@@ -47,7 +48,7 @@ pub struct Leftovers {
 /// The files that [`Volume::remove_key`] would delete.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// The least space that they take in each of [`Volume::folders`].
+    /// A lower bound on the space that the files take in each of [`Volume::folders`].
     pub bytes: Vec<u64>,
     /// Number of the key's versions and delete markers.
     pub versions: usize,
@@ -155,7 +156,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Reads every folder of the volume. `is_own` selects the entries of a drive's top folder that are not MinIO's.
+    /// Scans every folder of the volume for data that no listing shows. `is_own` selects the
+    /// entries in a drive's top folder that belong to Holdfast, which are skipped.
     pub fn leftovers(&self, is_own: impl Fn(&str) -> bool) -> Result<Leftovers> {
         let (sets, mut leftovers) = (self.mounted_sets()?, Leftovers::default());
         let roots: Vec<_> = sets
@@ -190,7 +192,8 @@ impl Volume {
         Ok(leftovers)
     }
 
-    /// The drives that were absent when the other `folders` were retired, and so still have MinIO's own folder.
+    /// Returns the drives that were absent when the other `folders` were retired, and so still have
+    /// MinIO's system folder.
     pub fn unretired(folders: &[PathBuf]) -> Vec<&PathBuf> {
         let id_in = |folder: &Path| {
             let json: serde_json::Value =

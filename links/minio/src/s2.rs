@@ -13,7 +13,8 @@ use crate::object::{Buffered, Pieces};
 const MAX_BLOCK_LEN: usize = 4 << 20;
 const COMPRESSED: u8 = 0x00;
 const UNCOMPRESSED: u8 = 0x01;
-/// Chunks from here up have no data: the stream's identifier, padding and the index.
+/// Chunks of this type and above have no data. They hold the stream's identifier, padding and the
+/// index.
 const FIRST_SKIPPABLE: u8 = 0x80;
 
 pub(crate) struct Decompressed {
@@ -27,7 +28,8 @@ impl Decompressed {
         Self { input, skip }
     }
 
-    /// `None` if the chunk is damaged. A chunk that is skipped as a whole is not decoded, and gives no bytes.
+    /// Decodes a chunk, or returns `None` if it is damaged. A chunk that is skipped entirely is not
+    /// decoded, and yields no bytes.
     fn data_of(&mut self, kind: u8, chunk: &[u8]) -> Option<Vec<u8>> {
         let (checksum, mut body) = chunk.split_first_chunk::<4>()?;
         let len = match kind {
@@ -73,7 +75,7 @@ fn little_endian(bytes: &[u8]) -> usize {
     high_first.fold(0, |number, byte| number << 8 | usize::from(*byte))
 }
 
-/// `None` unless the block has exactly `len` bytes.
+/// Decodes a block. Returns `None` unless the result has exactly `len` bytes.
 pub(crate) fn decode_block(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity((len <= MAX_BLOCK_LEN).then_some(len)?);
     let number = |input: &mut &[u8], bytes: usize| input.split_off(..bytes).map(little_endian);

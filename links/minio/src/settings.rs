@@ -24,7 +24,8 @@ impl Volume {
         })
     }
 
-    /// Each setting that has a value, by the name of the variable that sets it too, such as `MINIO_API_CORS_ALLOW_ORIGIN`.
+    /// Returns each setting that has a value, by the name of the equivalent environment variable,
+    /// such as `MINIO_API_CORS_ALLOW_ORIGIN`.
     pub fn settings(&self) -> Result<BTreeMap<String, String>> {
         let config = self.config_file("config/config.json")?.unwrap_or_default();
         let mut variables = BTreeMap::new();

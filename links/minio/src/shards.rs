@@ -37,7 +37,7 @@ pub(crate) struct PartBlocks {
     files: Vec<ShardFile>,
     data_shards: usize,
     block_len: usize,
-    /// The next byte of the part.
+    /// The offset in the part of the next byte to return.
     offset: u64,
 }
 
@@ -47,7 +47,8 @@ pub(crate) fn checksum(shard: &[u8]) -> Vec<u8> {
 }
 
 impl PartBlocks {
-    /// `holders` are the key's folders, each with the number of its shard.
+    /// `holders` has, for each drive with the version, the key's folder and the index of that
+    /// drive's shard.
     pub(crate) fn new(
         record: &Record,
         holders: &[(PathBuf, usize)],
@@ -90,7 +91,7 @@ impl PartBlocks {
         meta.inline_shard(record).map(ShardFile::Inline)
     }
 
-    /// `None` if it is missing or fails its checksum.
+    /// Reads one shard of a block. Returns `None` if the shard is missing or fails its checksum.
     fn shard(&mut self, index: usize, block: u64, len: usize) -> Option<Vec<u8>> {
         if let ShardFile::Unopened(folder) = &self.files[index] {
             self.files[index] = self.open(folder).unwrap_or(ShardFile::Missing);

@@ -21,7 +21,7 @@ pub(crate) const FOLDER_SUFFIX: &str = "__XLDIR__";
 pub(crate) struct QuorumVersion {
     /// The record, with the tags and the lock that most drives have.
     pub(crate) record: Record,
-    /// The key's folder on each drive that has it, and that drive's shard.
+    /// For each drive that has the version: the key's folder, and the index of that drive's shard.
     pub(crate) holders: Vec<(PathBuf, usize)>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Decision {
     pub(crate) versions: Vec<QuorumVersion>,
     /// The key's folder on each drive whose `xl.meta` can be read, with its versions.
     pub(crate) folders: Vec<(PathBuf, Vec<Record>)>,
-    /// As many drives contradict a version as have it, so MinIO may have answered either way.
+    /// As many drives contradict a version as have it, so it is unknown which state MinIO served.
     pub(crate) is_tied: bool,
     /// A drive's `xl.meta` is damaged.
     pub(crate) has_damage: bool,

@@ -37,12 +37,13 @@ pub(super) enum Cause {
     AfterSwitch,
     /// The source has an older object than the one that was copied.
     Older(ImportPosition),
-    /// The version's tags or object lock differ. `theirs` has those at the source.
+    /// The version's tags or object lock differ. `theirs` has the source's tags and lock.
     Labels {
         theirs: SourceState,
         is_conflict: bool,
     },
-    /// The version's lock at the source has these headers, which this store can't keep.
+    /// At the source, the version has an object lock that this store can't represent. The text
+    /// lists the lock's headers.
     UnknownLock(String),
     /// The source deleted the version before the switch, so clients no longer see its copy.
     Deleted,
@@ -50,19 +51,19 @@ pub(super) enum Cause {
     Absent,
     /// The version is lost here, and can't be imported again.
     Lost,
-    /// An old version that only the source has, of a key whose local changes are sent back to the
-    /// source. It can't be ordered among the versions here.
+    /// A noncurrent version exists only at the source, and the key's local changes are sent back to
+    /// the source. The version can't be ordered among the local versions.
     Unknown,
-    /// An old version was sent back to the source, and a client has since changed its tags or its
-    /// lock there. The field has the new values.
+    /// A noncurrent version was sent back to the source, and a client has since changed its tags or
+    /// its lock at the source. The field has the new values.
     RelabelledCopy(SourceState),
 }
 
 pub(super) struct Finding {
     pub(super) cause: Cause,
-    /// The source's version. For `Deleted`, `Absent` and `Lost`, the one here.
+    /// The source's version. For `Deleted`, `Absent` and `Lost`, the local version.
     pub(super) version: Version,
-    /// The version here that the source's would replace.
+    /// The local version that the source's version would replace.
     pub(super) own: Option<Version>,
 }
 
@@ -202,8 +203,8 @@ pub(super) const fn keeps_local(record: &DifferenceRecord) -> bool {
 }
 
 impl KeySync<'_> {
-    /// Compares the key for a pass, carries out a recorded choice, and brings the key's record up
-    /// to date.
+    /// Compares the key during a pass, carries out the operator's recorded choice, and updates the
+    /// key's difference record.
     pub(super) async fn reconcile(
         &self,
         mut listed: Option<(Vec<Version>, KeyState)>,
@@ -322,7 +323,8 @@ impl KeySync<'_> {
         })
     }
 
-    /// Records that the key can't be copied or compared.
+    /// Records that the key can't be copied or compared. If the operator has accepted that, copies
+    /// those of the key's versions that can be copied.
     pub(super) async fn leave_out(&self, error: &TransferError) -> Result<Outcome> {
         let (metadata, pair) = (&self.engine.metadata, Pair::import(self.source.bucket));
         let versions = self.source.versions_of(self.key).await.unwrap_or_default();
@@ -368,7 +370,7 @@ impl KeySync<'_> {
             | Cause::Outdated(_) => {
                 return Ok(());
             }
-            // With versioning, the source's object still arrives as an older version.
+            // With versioning, the source's object is still imported, as a noncurrent version.
             Cause::BothWrote => RecordReason::Latest,
             _ => RecordReason::Rejected,
         };

@@ -50,7 +50,8 @@ struct VersionCopy<'a> {
     /// The lock for an ordinary write. An imported version has its lock in its `ImportPosition`
     /// instead.
     lock: ObjectLock,
-    /// Whether the ETag is known to be computed from the MD5s of the parts, unless they are encrypted.
+    /// Whether the source is known to compute a multipart ETag from the MD5s of the parts. That
+    /// holds only for unencrypted objects.
     has_md5_of_parts: bool,
     owner: Owner,
     source: &'a Source,
@@ -59,8 +60,8 @@ struct VersionCopy<'a> {
 }
 
 impl Engine {
-    /// Aborts the multipart uploads of interrupted copies. A copy that a gateway is still making
-    /// then starts again.
+    /// Aborts the multipart uploads of interrupted copies. If a gateway is still running one of
+    /// these copies, that copy starts again.
     pub(super) async fn abort_import_uploads(&self, bucket: BucketId) -> Result<()> {
         let mut last: Option<Upload> = None;
         loop {

@@ -59,7 +59,8 @@ fn keeps_copy_visible(record: &DifferenceRecord) -> bool {
     record.difference.kind == DifferenceKind::Conflict || keeps_local(record)
 }
 
-/// The copies that no client has changed and that are not among the source's versions, the oldest first.
+/// Returns the imported copies that no client has changed and that the source no longer has, the
+/// oldest first.
 fn absent_copies<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Version> {
     let ids: std::collections::HashSet<_> = at_source.iter().map(|it| &it.version_id).collect();
     let copies = state.unchanged_imports();
@@ -69,7 +70,7 @@ fn absent_copies<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Vers
 }
 
 impl Engine {
-    /// Given copies that the source lacks, returns those that clients must not see.
+    /// Takes `copies` that the source lacks, and returns the ones that must be hidden from clients.
     pub(super) async fn hidden_copies<'v>(
         &self,
         source: &Source,
@@ -92,7 +93,8 @@ impl Engine {
         Ok(hidden)
     }
 
-    /// Drops the hidden copies from the states of keys, each of which comes with the source's versions.
+    /// Removes the hidden copies from each local state in `keys`. Each entry pairs the source's
+    /// versions of a key with its local state.
     pub(super) async fn hide_deleted(
         &self,
         source: &Source,

@@ -70,9 +70,12 @@ impl<'a> WipeCheck<'a> {
         }
     }
 
-    /// Returns whether the source looks wiped. That requires that it has no version that this store
-    /// knows. In addition it must have lost an imported version, or have a new creation date, or
-    /// have lost an awaited key and list no version from before the last pass.
+    /// Returns whether the source looks wiped. A wiped source has no version that this store knows,
+    /// and shows one of these signs:
+    ///
+    /// - It has lost an imported version.
+    /// - Its bucket has a new creation date.
+    /// - It has lost an awaited key, and lists no version from before the last pass.
     ///
     /// Must run before a pass copies anything. If the source is now another store, the pass would
     /// import that store's old objects, and they would then count as known versions.

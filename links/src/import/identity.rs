@@ -1,7 +1,7 @@
 //! Checks that the source of an import is still the same bucket, and has not been rolled back to an
 //! earlier state.
 //!
-//! The answers decide whether an object that is missing at the source counts as deleted there, or
+//! These checks decide whether an object that is missing at the source counts as deleted there, or
 //! as lost. A *pass* is one walk over the listing of the source. The *switch* is the moment from
 //! which, according to the operator, no client writes to the source.
 
@@ -50,7 +50,7 @@ impl Source {
         Ok((ahead_ms, has_whole_seconds))
     }
 
-    /// The bucket's creation date, if the store shows it to this key.
+    /// Returns the bucket's creation date, if the source lets this access key list it.
     pub(super) async fn read_created(&self) -> Result<Option<String>> {
         let request = self.client.request(Method::GET, "", "");
         let text = match request.query("prefix", &self.remote_name).send().await {
@@ -120,8 +120,9 @@ impl Source {
         Ok(self.history(metadata).await?.has_older_state)
     }
 
-    /// Returns whether the source still has a later version than `own`. If so, a rollback can't
-    /// explain the absence of `own`, because it would have removed all later versions too.
+    /// Returns whether the source still has a later version than the local copy `own`. If so, a
+    /// rollback can't explain why the source lacks `own`, because a rollback would have removed all
+    /// later versions too.
     pub(super) async fn has_later_version_than(
         &self,
         metadata: &Metadata,

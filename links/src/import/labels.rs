@@ -24,8 +24,9 @@ impl Engine {
         Ok(labels)
     }
 
-    /// Merges the labels of `own`. If the source only removed tags, or returned to earlier tags, it
-    /// may have been rolled back, so that is a conflict.
+    /// Merges the labels of the local version `own`, and returns `None` for a conflict. If the
+    /// source only removed tags, or returned to earlier tags, it may have been rolled back, so that
+    /// is a conflict too.
     pub(super) async fn merged_labels(
         &self,
         own: &Version,
@@ -83,8 +84,10 @@ fn changed_side<'a, T: PartialEq>(
 }
 
 /// Returns whether `lock` may be an earlier state of the lock than `known`, which would indicate a
-/// rollback. Two signs count. The retention is weaker, although retention usually only grows. Or a
-/// legal hold is absent, whereas a hold that a client has lifted is `OFF`.
+/// rollback. There are two signs:
+///
+/// - The retention is weaker, although retention usually only grows.
+/// - The legal hold is absent. A hold that a client has lifted is `OFF` instead.
 fn may_be_older(lock: LockState, known: LockState, now_ms: u64) -> bool {
     let is_weakened = known
         .retention

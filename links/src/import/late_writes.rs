@@ -63,7 +63,8 @@ impl Engine {
         Ok(recorded.await?)
     }
 
-    /// Checks one page of the source of a finished import. Finds nothing if no link has the source's address any more.
+    /// Checks one page of the source of a finished import. Finds nothing if no link (a registered
+    /// S3 service) has the source's address any more.
     #[boxed]
     pub async fn late_writes(&self, mut import: Import, from: PassCursor) -> Result<LateWrites> {
         let routes = self.metadata.routes(Some(import.bucket)).await?;

@@ -1,9 +1,9 @@
 //! Lists a bucket that is being imported, by merging its local rows with the listing of the other
 //! S3 service (the *source*).
 //!
-//! The order of reads is: the source, then which of its keys have local state, then the local rows.
-//! Keys only move from the source to this store, so a key that is copied in between is found twice
-//! and never missed.
+//! A listing reads the source first, then checks which of the source's keys have local state, and
+//! then reads the local rows. Keys only move from the source to this store, so a key that is copied
+//! in between is found twice and never missed.
 //!
 //! A client's change here *overrides* the source's version. For all other keys the source is
 //! authoritative until the *switch*, the moment from which no client writes there. So until then, a
@@ -40,7 +40,7 @@ struct Merge<'a> {
 }
 
 impl Engine {
-    /// A page of objects, or of versions.
+    /// Returns a page of objects, or of versions, merged from this store and the source.
     pub(crate) async fn list_with_source(
         &self,
         query: &ListQuery,
@@ -153,8 +153,8 @@ impl Merge<'_> {
         Err(provoked("The source of this bucket's import does not sort its listings. Until it is copied, list at most 10,000 entries: use a prefix.").into())
     }
 
-    /// Merges a page of the source with a local page. Returns the entries up to the end of the
-    /// shorter page, and that end unless both pages are the last.
+    /// Merges a page of the source with a local page. Returns the entries up to the end of the page
+    /// that ends first. Also returns that end, unless neither page is truncated.
     async fn merge(
         &self,
         query: &ListQuery,
@@ -226,7 +226,8 @@ impl Merge<'_> {
         Ok((merged.into_values().flatten().collect(), end))
     }
 
-    /// Replaces or hides the copies that the source has overwritten or deleted, as a read would.
+    /// Applies the source's overwrites and deletes to the copies in `merged`, so that the listing
+    /// shows the same state as a read of each key.
     async fn follow_source(
         &self,
         page: &Page,
@@ -306,7 +307,8 @@ impl Merge<'_> {
         Ok(matches!(&own.entries[..], [ListEntry::Version(it)] if !it.is_imported()))
     }
 
-    /// A key's versions in the order that a sync would give them.
+    /// Merges a key's local versions with the source's, in the order that they will have once all
+    /// are imported.
     fn merged_versions(&self, mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
         let mut versions = std::mem::take(&mut state.versions);
         let follows = !self.source.facts.is_switched;

@@ -36,7 +36,8 @@ pub(super) fn is_unknown(theirs: &Version, state: &KeyState) -> bool {
         && state.versions.iter().all(|it| it.etag != theirs.etag)
 }
 
-/// Whether `known` has the tags of `theirs`, and at least its lock. Some stores keep whole seconds.
+/// Whether `known` has the tags of `theirs`, and a lock that is at least as strong. Retention dates
+/// are compared in whole seconds, because some stores keep no more.
 fn covers(known: &SourceState, theirs: &SourceState) -> bool {
     let until = |it: &SourceState| it.lock.retention.map(|it| it.until_ms / 1000);
     let is_held = |it: &SourceState| it.lock.legal_hold == Some(true);

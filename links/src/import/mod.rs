@@ -5,16 +5,15 @@
 //! writing to the source. In this module, "here" means this store and "there" means the source.
 //!
 //! - `serve` handles the gateway's calls, using `read_through` and `listing`.
-//! - `pass` walks the source and calls `sync_key`, which calls `copy` and `labels`.
-//! - `choices` records the differences that remain.
+//! - `pass` walks the source and calls `sync_key` for each key. That calls `copy` for missing
+//!   versions, and `labels` to merge tags and object locks.
+//! - `choices` records the differences that remain, and carries out the operator's choice for each.
 //! - `deleted` handles copies that the source no longer has.
-//! - `volume::pass` copies from MinIO's volume as much as the free space allows (`space`). During a
-//!   `release` it also deletes MinIO's files. `release_space` forecasts the space that a release
-//!   needs.
-//! - `returned` finds the conflicts after MinIO has run again.
+//! - `volume` imports from the drive folders of a stopped MinIO (its *volume*). It copies as much
+//!   as the free space allows, and in a *release* also deletes MinIO's files. It also finds the
+//!   conflicts after MinIO has run again.
 //!
-//! The *volume* is the set of drive folders of a stopped MinIO, which can be a source too.
-//! [`holdfast_metadata::imports`] states the rules that all of them rely on.
+//! [`holdfast_metadata::imports`] states the rules that all of these modules rely on.
 
 mod choices;
 mod copy;

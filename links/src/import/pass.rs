@@ -68,13 +68,14 @@ struct Walk {
     source: Source,
     /// `None` if the walk only counts keys.
     mode: Option<Mode>,
-    /// Limits the keys that wait for the connection's transfer slots, so that replication over the
-    /// same connection does not queue behind [`KEYS_AHEAD`] keys.
+    /// Limits the number of keys that wait for the connection's transfer slots, so that replication
+    /// over the same connection does not queue behind [`KEYS_AHEAD`] keys.
     waiting_keys: Semaphore,
-    /// A key was still unreadable after [`OUTAGE_RETRY_SECONDS`], so later ones don't wait.
+    /// Set once a key was still unreadable after all of [`OUTAGE_RETRY_SECONDS`]. Later keys are
+    /// then not retried.
     retries_exhausted: AtomicBool,
     ahead: Mutex<KeysInFlight>,
-    /// Set while MinIO's volume is copied.
+    /// Set during a copy pass whose source is MinIO's volume.
     volume: Option<VolumePass>,
 }
 
@@ -200,7 +201,8 @@ impl Engine {
         Ok(self.metadata.begin_import_phase(&next).await?)
     }
 
-    /// Refuses a source that was wiped or replaced, and otherwise accepts its creation date.
+    /// Fails if the source was wiped or replaced. Otherwise records the creation date of its bucket
+    /// and the offset of its clock.
     async fn check_source(&self, import: &mut Import) -> Result<()> {
         let source = self.source_of(import).await?;
         let created = retrying(TransferError::is_brief, |_| source.read_created()).await?;
@@ -375,7 +377,8 @@ impl Walk {
             }
             let (versions, bytes) = (listed.len() as u64, listed.iter().map(|it| it.size).sum());
             let newest_ms = listed.iter().map(|it| it.last_modified_ms).max();
-            // The versions of a page's last key may continue on the next page. That key is listed again by itself.
+            // The versions of a page's last key may continue on the next page, so that key is
+            // listed again separately.
             let is_cut =
                 self.source.is_versioned && page.next.as_ref().is_some_and(|it| it.after == key);
             let is_complete = !is_cut && listed.first().is_some_and(|it| it.is_current);
@@ -483,7 +486,7 @@ impl Walk {
         }
     }
 
-    /// Compares a key, and waits out short outages.
+    /// Compares a key with the source, and retries during short outages.
     async fn reconcile(
         &self,
         sync: &KeySync<'_>,

@@ -35,8 +35,9 @@ pub(super) fn none_if_ended<T>(
     }
 }
 
-/// Returns whether the local state is authoritative. With versioning, the source can still have a
-/// new version above one that was retagged here.
+/// Returns whether the local state alone answers a read, without a request to the source. A version
+/// whose labels were changed here does not answer a read of the current version in a versioned
+/// bucket, because the source can have a newer version.
 fn is_authoritative(own: &VersionState, id: Option<&str>) -> bool {
     match &own.version {
         Some(version) => {
@@ -47,8 +48,9 @@ fn is_authoritative(own: &VersionState, id: Option<&str>) -> bool {
     }
 }
 
-/// Returns whether the source's version is at least as new as the copy `own`. Fails if it is, and
-/// the source's bucket may have been replaced by another.
+/// Returns whether the source's version is at least as new as the copy `own`. Before returning
+/// true, checks that the source's bucket has not been replaced by another, and fails if it may have
+/// been.
 async fn is_newer(source: &Source, key: &str, theirs: &Version, own: &Version) -> Result<bool> {
     let mut written_ms = theirs.last_modified_ms;
     // The date from a HEAD has whole seconds. Within the same second, get the milliseconds from a
@@ -272,7 +274,8 @@ impl Engine {
         })
     }
 
-    /// Compares, for the mirror, a key that no client has changed here.
+    /// Called by the mirror for a key that no client has changed here. Records a difference if the
+    /// source has lost an imported version of the key.
     pub(crate) async fn compare_imported_key(&self, bucket: BucketId, key: &str) -> Result<()> {
         let sync = KeySync {
             engine: self,
@@ -307,7 +310,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Takes over the source's changes of an imported version's tags and lock. A conflict is left to the next pass.
+    /// Applies the source's changes of an imported version's tags and lock. A conflict is left to
+    /// the next background pass over the bucket.
     pub(super) async fn refresh_labels(
         &self,
         bucket: BucketId,

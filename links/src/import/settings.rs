@@ -55,7 +55,8 @@ fn obstacle(name: &str, error: &TransferError) -> String {
     )
 }
 
-/// The first setting that kept an import from starting because Holdfast can't accept it.
+/// Extracts from `error` the name of a setting that Holdfast can't accept, and that therefore kept
+/// an import from starting.
 pub fn refused_setting(error: &TransferError) -> Option<&'static str> {
     let text = error.to_string();
     let mut names = SETTINGS.into_iter().map(|it| it.name);
@@ -94,8 +95,9 @@ impl Source {
             .any(|it| ["Enabled", "Suspended"].contains(&it.as_str())))
     }
 
-    /// Returns whether the link's key is denied a subresource of objects. Without that right,
-    /// stores omit its headers from responses and report no error.
+    /// Returns whether the access key for the source is denied an object subresource, such as
+    /// `retention`. Without that permission, stores omit the related headers from responses and
+    /// report no error.
     async fn is_denied(&self, subresource: &str) -> Result<bool> {
         match self
             .request(Method::GET, ABSENT_KEY)
@@ -119,7 +121,8 @@ impl Source {
             .collect()
     }
 
-    /// The source's document, with the bucket's name here.
+    /// Returns the source's document. In a policy, the bucket's name at the source is replaced by
+    /// its local name.
     async fn source_document(&self, setting: Setting) -> Result<Option<String>> {
         let Some(mut document) = self.setting(setting.name, setting.marker).await? else {
             return Ok(None);
@@ -150,7 +153,8 @@ impl Source {
             == setting.canonical_form(self, recorded))
     }
 
-    /// The source's document, rewritten so that it means the same here. `notes` gets what is left out.
+    /// Returns the source's document, rewritten so that it has the same meaning here. Adds a note
+    /// to `notes` for each part that is left out.
     pub(super) async fn document(
         &self,
         setting: Setting,
@@ -200,9 +204,9 @@ impl Source {
         foreign_tags::leave_out(setting.name, document, notes)
     }
 
-    /// Returns whether the bucket here has a setting that conflicts with the source's document
+    /// Returns whether the local bucket has a setting that conflicts with the source's document
     /// `there`. That is so if the import would replace a setting that the user chose, or would keep
-    /// a lifecycle or policy that the source lacks.
+    /// a lifecycle configuration or policy that the source lacks.
     async fn conflicts_with_local(
         &self,
         engine: &Engine,
@@ -245,7 +249,8 @@ impl Source {
         Ok(!owner.has_default_key(&context.bucket)?)
     }
 
-    /// `existing` is the bucket here, if there is one.
+    /// Reads and checks all of the source's settings. `existing` is the local bucket, if there is
+    /// one.
     pub(super) async fn read_settings(
         &self,
         engine: &Engine,

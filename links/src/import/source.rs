@@ -43,7 +43,7 @@ pub(crate) struct Source {
     /// Whether the import's last pass is running. No later pass would copy a key that a client
     /// reads now, so the read copies it.
     pub(super) is_finishing: bool,
-    /// Whether an ETag that looks like an MD5 has to be that of the received bytes.
+    /// Whether to verify the received bytes against an ETag that looks like an MD5.
     pub(super) checks_etags: bool,
     pub(super) history: Arc<tokio::sync::OnceCell<RollbackEvidence>>,
     pub(super) bucket: BucketId,
@@ -74,7 +74,8 @@ impl Engine {
         }
     }
 
-    /// Whether the bucket was copied from MinIO's volume, and MinIO has not run since. Its files may be missing by now.
+    /// Whether the bucket was fully copied from MinIO's volume, and MinIO has not run since.
+    /// MinIO's files may have been deleted by now.
     async fn is_volume_fully_copied(&self, import: &Import) -> Result<bool> {
         let facts = &import.job.source;
         let (Some(known), Some(link), true) = (&facts.volume, &import.link, facts.is_switched)
@@ -160,8 +161,8 @@ impl Source {
 
     /// Returns whether the version's bytes are checked against its ETag. See
     /// [`Self::checks_etags`]. If MinIO ran with `--no-compat`, the ETag of an upload or a part is
-    /// a random UUID. So on MinIO's volume such ETags, and all multipart ETags, are not checked.
-    /// The checksums of MinIO's blocks protect those objects.
+    /// a random UUID. So on MinIO's volume, ETags that look like a UUID and all multipart ETags are
+    /// not checked. The checksums of MinIO's blocks protect those objects.
     pub(super) fn checks_etag_of(&self, version: &Version) -> bool {
         let is_uuid = matches!(
             version.etag.as_bytes().get(12..17),
@@ -194,7 +195,8 @@ impl Source {
             // MinIO refuses names that it can't store, such as `a//b`.
             Err(error) if !list.prefix.is_empty() && is_invalid_name(&error) => Ok(Page::default()),
             page => {
-                // A store may read the prefix as a path, and list keys that the client has no right to see.
+                // A store may interpret the prefix as a path, and list keys outside it that the
+                // client has no right to see.
                 let mut page = self.complete_page(list, from, page?).boxed().await?;
                 page.keys.retain(|key, _| key.starts_with(list.prefix));
                 page.prefixes.retain(|it| it.starts_with(list.prefix));
@@ -388,7 +390,8 @@ impl Source {
     /// Refuses an object with SSE-KMS if no KMS key would protect it here, unless the operator has
     /// accepted that.
     pub(super) async fn check_kms_key(&self, engine: &Engine) -> Result<()> {
-        // `--keep there` for an object that was left out turns the checks off.
+        // When the operator resolves an object that was left out with `--keep there`,
+        // `checks_etags` is false. That turns this check off too.
         if self.facts.may_drop_kms() || !self.checks_etags {
             return Ok(());
         }
@@ -407,7 +410,7 @@ impl Source {
         Ok(self.read_with_kms(version, range).await?.0)
     }
 
-    /// The bytes, and whether they have SSE-KMS at the source.
+    /// Returns the bytes of a range, and whether the object has SSE-KMS at the source.
     pub(super) async fn read_with_kms(
         &self,
         version: &Version,
@@ -483,7 +486,7 @@ impl Source {
         .boxed()
     }
 
-    /// `None` if the source does not serve this part.
+    /// Sends a HEAD for one part. Returns `None` if the source does not serve this part.
     async fn head_part(&self, version: &Version, number: u32) -> Result<Option<Response>> {
         match self
             .version_request(Method::HEAD, version)

@@ -192,7 +192,8 @@ impl Engine {
         })
     }
 
-    /// Creates the bucket unless it exists, gives it the source's settings, and starts the import. Returns notes.
+    /// Creates the bucket unless it exists, gives it the source's settings, and starts the import.
+    /// Returns notes for the operator about the settings that differ from the source's.
     pub fn start_import(
         &self,
         link: String,

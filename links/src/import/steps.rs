@@ -79,9 +79,9 @@ impl Engine {
             import.job.pass = Pass {
                 began_ms: self.metadata.now_ms(),
                 is_deep: step == ImportStep::Verify { quick: false },
-                // The record of the last pass serves to find later writes to the source. A volume
-                // needs none: its import is rarely stopped, and its dates come from this machine's
-                // clock.
+                // The last pass records the versions that it compares, so that later writes to the
+                // source can be found. A volume needs no such record: its import is rarely stopped,
+                // and its dates come from this machine's clock.
                 is_recorded: phase == ImportPhase::Finishing && import.job.source.volume.is_none(),
                 ..Pass::default()
             };

@@ -55,7 +55,7 @@ pub(super) struct Mode {
     /// Whether this is part of a pass over the whole bucket, not of a client's request or the
     /// mirror.
     pub(super) is_pass: bool,
-    /// The key has a recorded conflict, which only the operator's choice ends.
+    /// The key has a recorded conflict, which only the operator can resolve.
     pub(super) is_disputed: bool,
     /// A write to the source after the switch is a conflict, and is not copied.
     pub(super) late_writes_conflict: bool,
@@ -88,7 +88,8 @@ pub(super) struct Comparison {
     pub(super) findings: Vec<Finding>,
     pub(super) removed: u64,
     pub(super) set_aside: u64,
-    /// The key is mirrored, and its current objects may differ.
+    /// The key is mirrored, and its current versions here and at the source may differ, so the
+    /// mirror must compare them.
     pub(super) needs_mirror: bool,
 }
 
@@ -103,8 +104,8 @@ pub(super) struct KeySync<'a> {
 
 impl KeySync<'_> {
     /// Compares the key. `listed` has the source's versions from a listing of the bucket, and the
-    /// local state that was read after it. It is used only if nothing is imported yet or everything
-    /// matches, because a difference may only mean that the listing is stale.
+    /// local state that was read after that listing. `listed` is used only if nothing is imported
+    /// yet or everything matches, because a difference may only mean that the listing is stale.
     pub(super) async fn run(&self, listed: Option<(Vec<Version>, KeyState)>) -> Result<Comparison> {
         let listed = &listed.filter(|(versions, state)| {
             let imported = state.versions.iter().filter(|it| it.is_imported());
@@ -267,7 +268,8 @@ impl KeySync<'_> {
         Ok(())
     }
 
-    /// Whether a client wrote `theirs` after the switch, to a key that no client has changed here.
+    /// Whether a client wrote `theirs` to the source after the switch, and no client has changed
+    /// the key here.
     fn is_late_write(&self, theirs: &Version, own: Option<&Version>, state: &KeyState) -> bool {
         let facts = &self.source.facts;
         self.mode.late_writes_conflict
@@ -316,8 +318,8 @@ impl KeySync<'_> {
         }
     }
 
-    /// Returns a conflict for each object at the source that a client's change here hides, if the
-    /// object is later than that change and this store never saw it.
+    /// Returns a conflict for each object at the source that is hidden by a client's local change,
+    /// if the object is newer than that change and this store never saw the object.
     fn hidden_writes(
         &self,
         at_source: &[Version],
@@ -339,7 +341,8 @@ impl KeySync<'_> {
         let is_unseen = |theirs: &&Version| {
             let is_seen = match state.seen.get(&theirs.version_id.0) {
                 Some(seen) => seen.etag == theirs.etag,
-                // By starting the import, the operator allowed clients to replace these versions.
+                // By starting the import, the operator allowed clients to replace the versions that
+                // existed then.
                 None => theirs.last_modified_ms <= self.source.began_ms,
             };
             !is_seen
@@ -361,7 +364,8 @@ impl KeySync<'_> {
             })
     }
 
-    /// Whether a client wrote or deleted the key here after `theirs` was written, which was before the switch.
+    /// Whether `theirs` was written before the switch, and a client wrote or deleted the key here
+    /// after that.
     fn is_superseded(&self, theirs: &Version, state: &KeyState) -> bool {
         let id = &theirs.version_id;
         let changed_ms = match state.versions.first().filter(|it| !it.is_imported()) {
@@ -542,7 +546,8 @@ impl Source {
     }
 }
 
-/// A lost version that a client wrote or changed, so that it can't be imported again.
+/// Returns a finding for a version whose local bytes are lost, and that can't be imported again
+/// because a client wrote or changed it.
 fn lost_and_changed(state: &KeyState) -> Option<Finding> {
     let mut changed = state
         .versions

@@ -1,13 +1,14 @@
 //! The only replication code that replaces or deletes a destination's current object.
 //!
-//! "Here" is this store, and "there" is the destination of the replication. A *receipt* records the
-//! id, ETag, tags and lock with which a version arrived there. The special receipt `SEEN` describes
-//! the destination's current object as this store last saw or wrote it.
+//! "Here" is this store, and "there" is the destination of the replication. A variable named
+//! `there` holds the destination's current state. A *receipt* records the id, ETag, tags and lock
+//! with which a version arrived there. The special receipt `SEEN` describes the destination's
+//! current object as this store last saw or wrote it.
 //!
-//! An object there is replaced only if it matches a receipt, or if an operator has chosen to
-//! discard it. Anything else is a conflict for the operator, whose cause is a [`ConflictCause`]. Writes
-//! are conditional where the destination supports that, because the object may change during an
-//! upload of several hours.
+//! An object at the destination is replaced only if it matches a receipt, or if an operator has
+//! chosen to discard it. Anything else is a conflict for the operator, whose cause is a
+//! [`ConflictCause`]. Writes are conditional where the destination supports that, because the
+//! object may change during an upload of several hours.
 //!
 //! A *mirror* is the replication of an imported bucket back to its source.
 
@@ -52,7 +53,8 @@ impl<'a> Reconciler<'a> {
         Ok(there)
     }
 
-    /// Returns the receipt which proves that this store last saw or wrote this object there.
+    /// Returns the receipt which proves that the destination's object is one that this store last
+    /// saw or wrote.
     pub(super) fn matching_receipt(&self, there: &RemoteObject) -> Option<Receipt> {
         let seen = self.receipts.get(&Receipt::SEEN);
         let mut candidates = Vec::from_iter(seen.cloned());
@@ -90,7 +92,8 @@ impl<'a> Reconciler<'a> {
         })
     }
 
-    /// Sends a new version; `None` deletes the key. Returns false after a conflict.
+    /// Sends a new version, or deletes the key for `None`. Returns false if a conflict prevented
+    /// that.
     pub(super) async fn send_next(
         &mut self,
         version: Option<&'a Version>,
@@ -109,8 +112,8 @@ impl<'a> Reconciler<'a> {
         self.replace(version, there).await.map(|()| true)
     }
 
-    /// Checks that a version that was sent is current at the destination. If not, repairs that
-    /// where no data would be lost.
+    /// Checks that a version that was sent is current at the destination. If it is not, sends it
+    /// again unless that could lose data.
     pub(super) async fn confirm(
         &mut self,
         version: &'a Version,
@@ -124,7 +127,8 @@ impl<'a> Reconciler<'a> {
         let is_mirror = self.visit.to.route.plan.is_mirror();
         let conflict_cause = match &there.object {
             None if version.is_delete_marker => return Ok(()),
-            // This store deleted it there, and a client has undone the delete here.
+            // This store had deleted the key at the destination, and a client has undone the delete
+            // here.
             None if is_undeleted && !self.receipts.contains_key(&Receipt::SEEN) => None,
             None => {
                 let is_hidden = there.is_marker
@@ -166,14 +170,14 @@ impl<'a> Reconciler<'a> {
                 .resolve_conflict(conflict_cause, Some(version), &there)
                 .await
                 .map(drop),
-            // This version is not the key's current one, which no replication rule selects.
-            // `check_extra_key` handles such keys.
+            // This version is not the key's current one, so no replication rule selects the current
+            // one. `check_extra_key` handles such keys.
             Some(_) => Ok(()),
         }
     }
 
-    /// Removes the delete markers that this store sent, if a client has brought the key back here by removing them.
-    /// Returns whether there were any.
+    /// Removes the delete markers that this store sent to the destination, if a client has restored
+    /// the key here by removing the local markers. Returns whether any such markers had been sent.
     pub(super) async fn remove_own_markers(&self) -> Result<bool> {
         if self.versions.last().is_none_or(|it| it.is_delete_marker) {
             return Ok(false);
@@ -278,8 +282,8 @@ impl<'a> Reconciler<'a> {
 }
 
 impl Visit<'_> {
-    /// Overwrites `there` with `object`, or deletes it for `None`. Fails with `Changed` if another
-    /// write came first.
+    /// Overwrites the destination's object `there` with `object`, or deletes it for `None`. Fails
+    /// with `Changed` if another write came first.
     async fn overwrite(
         &self,
         object: Option<&Version>,

@@ -1,5 +1,5 @@
-//! Finds the objects that only the destination of a replication has: those written there, or lost
-//! by a restore here.
+//! Finds the objects that only the destination of a replication has. They were written directly to
+//! the destination, or lost here when the metadata was restored from a backup.
 //!
 //! As part of the periodic comparison, the destination's listing is added to the queue of keys to
 //! check. Such an object is reported, and never deleted.
@@ -12,7 +12,8 @@ use super::visit::Reconciler;
 use crate::remote::Result;
 
 impl OpenRoute {
-    /// Queues the unknown keys of the destination's next page. Returns whether the comparison may continue.
+    /// Lists the destination's next page, and queues the keys that this store does not know.
+    /// Returns false once the listing is complete.
     pub(super) async fn queue_extra_keys(&self) -> Result<bool> {
         let (metadata, plan) = (&self.engine.metadata, &self.route.plan);
         let Some(cursor) = metadata.destination_cursor(self.route.id).await? else {

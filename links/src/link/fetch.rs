@@ -20,7 +20,8 @@ use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError, even_parts};
 
 impl Reconciler<'_> {
-    /// Makes the destination's object current here; `None` deletes the key. The write queues the key again.
+    /// Makes the destination's object `there` the current local one, or deletes the local key for
+    /// `None`. That write queues the key for replication again.
     pub(super) async fn fetch_current(&mut self, there: Option<&RemoteObject>) -> Result<()> {
         let (visit, ours) = (
             self.visit,

@@ -16,7 +16,7 @@ use super::observe::{HeadResult, RemoteObject};
 use super::visit::{Reconciler, Visit};
 use crate::remote::Result;
 
-/// A store refuses signed requests if its clock differs by more.
+/// An S3 store refuses signed requests if its clock differs from the client's by more than this.
 const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;
 
 impl<'a> Reconciler<'a> {
@@ -46,9 +46,10 @@ impl<'a> Reconciler<'a> {
         self.update_all(&wanted).await
     }
 
-    /// Handles a key whose versions were all deleted or deselected. If it has no `SEEN`, as after
-    /// releases before 0.13, the receipt that matches the destination's object is saved as `SEEN`.
-    /// The receipts of deleted versions are about to be removed.
+    /// Handles a key whose versions were all deleted, or are no longer selected by a rule. The
+    /// receipts of deleted versions are about to be removed. So if the key has no `SEEN` (releases
+    /// before 0.13 stored none), the receipt that matches the destination's object is saved as
+    /// `SEEN`.
     async fn keep_seen_receipt(&mut self) -> Result<()> {
         if !self.receipts.contains_key(&Receipt::SEEN)
             && !self.receipts_of_deleted().is_empty()
@@ -67,7 +68,8 @@ impl<'a> Reconciler<'a> {
             .map_or(0, |index| index + 1)
     }
 
-    /// Compares the versions that have an id there, and removes the receipts of those that are missing.
+    /// Checks each version whose receipt has a version id against the destination, and removes the
+    /// receipts of the versions that are missing there.
     async fn drop_lost_receipts(&mut self, wanted: &[&'a Version]) -> Result<()> {
         let (mut lost, mut has_object) = (Vec::new(), false);
         for &version in wanted {
@@ -142,8 +144,8 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Recognises the destination's object as the result of an upload whose response was lost, and
-    /// records it as `SEEN`. `next`, the next version to send, also gets a receipt if that upload
-    /// was its own.
+    /// records it as `SEEN`. If that upload was of `next`, the next version to send, `next` gets a
+    /// receipt too.
     pub(super) async fn adopt_in_flight(
         &mut self,
         next: Option<&'a Version>,

@@ -16,7 +16,8 @@ pub(super) struct LeasedTransport {
     pub(super) client: Client,
     /// A metadata handle that is bound to the lease.
     pub(super) lease: Metadata,
-    /// Stops requests as an expired lease does. Those that were sent completely still get their responses.
+    /// Once cancelled, stops requests as an expired lease does. Requests that were already sent
+    /// completely still get their responses.
     pub(super) stopping: CancellationToken,
 }
 

@@ -11,11 +11,13 @@
 //! known to be later. Any other difference is a conflict (a `ConflictCause`), which the operator
 //! resolves.
 //!
-//! What this store knows about the source is stored in *receipts*, each with an object's id, ETag,
-//! tags and lock. Every version that was sent has one. A key can also have three special ones:
-//! `SEEN` describes the source's current object as last seen or written, `READ` an object that a
-//! client has read from the source through this store, and `IN_FLIGHT` an upload whose response may
-//! have been lost.
+//! This store's knowledge of the source is stored in *receipts*, each with an object's id, ETag,
+//! tags and lock. Every version that was sent has a receipt. A key can also have three special
+//! ones:
+//!
+//! - `SEEN` describes the source's current object as last seen or written.
+//! - `READ` describes an object that a client has read from the source through this store.
+//! - `IN_FLIGHT` describes an upload whose response may have been lost.
 
 use futures::FutureExt;
 use holdfast_metadata::MetadataError;
@@ -202,8 +204,9 @@ impl<'a> Reconciler<'a> {
             .get(&Receipt::READ)
             .is_some_and(|it| it.etag == there.receipt.etag)
         {
-            // A client's write or delete may replace what the client has read. An imported version
-            // may not: no client wrote it, and it may be older than the object that was read.
+            // A client's write or delete may replace the object that a client has read. An imported
+            // version may not: no client wrote it, and it may be older than the object that was
+            // read.
             return Ok(self.versions.last().is_none_or(|it| !it.is_imported()));
         }
         if self.receipts.keys().any(|uid| *uid != Receipt::IN_FLIGHT) {
@@ -223,9 +226,9 @@ impl OpenRoute {
     }
 
     /// Returns the time at which the import began, by the source's clock. The source's objects up
-    /// to that date were visible ("shown") to clients of this store from the start. Returns `None`
-    /// if the source's bucket has a new creation date: it may have been deleted and recreated, and
-    /// its objects may then never have been visible here.
+    /// to that date were visible to clients of this store from the start. Returns `None` if the
+    /// source's bucket has a new creation date: it may have been deleted and recreated, and its
+    /// objects may then never have been visible here.
     async fn import_began_ms(&self) -> Result<Option<u64>> {
         let read = self
             .import_began_ms

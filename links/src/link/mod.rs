@@ -1,14 +1,20 @@
 //! Replication to other buckets. See `docs/internals/adr/0027-links-replicate-state.md`.
 //!
-//! A *route* is a bucket and one destination. A *visit* brings one key up to date there. Each
-//! version that the destination has acknowledged has a *receipt*, which records its state there.
-//! "Here" means this store and "there" means the destination.
+//! A *route* is a bucket and one destination. A *visit* brings one key up to date at the
+//! destination. Each version that the destination has acknowledged has a *receipt*, which records
+//! its id, ETag, tags and lock there. "Here" means this store and "there" means the destination.
 //!
-//! `route` processes a route's queue, and `visit` hands each key to `in_order`, `replicas` or
-//! `mirror`. Those change existing objects only through `current` and `tags_and_lock`, which
-//! replace only state that this store last saw or wrote there. Every other difference goes into the
-//! `report`. If the destination is a Holdfast, its gateway's `ops/put/replica.rs` handles the
-//! writes.
+//! `route` processes a route's queue of changed keys. `visit` hands each key to one of three
+//! modules:
+//!
+//! - `in_order`, for an ordinary S3 destination.
+//! - `replicas`, for a versioned bucket of another Holdfast. That store's gateway handles the
+//!   writes in `ops/put/replica.rs`.
+//! - `mirror`, for sending an imported bucket's changes back to its source.
+//!
+//! These modules change existing objects only through `current` and `tags_and_lock`, which replace
+//! only state that this store last saw or wrote there. Every other difference is collected by
+//! `report` for the operator.
 
 mod current;
 mod extra_keys;

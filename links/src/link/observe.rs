@@ -49,8 +49,9 @@ impl RemoteObject {
             && (own.id.is_some() || !is_rewritten)
     }
 
-    /// Returns a receipt with this object's identity, and with the tags and lock of `known`. If the
-    /// object has other tags or another lock, they will count as changed at the destination.
+    /// Returns a receipt with this object's identity (id, ETag, date and metadata digest), and with
+    /// the tags and lock of `known`. If the object has other tags or another lock, they will count
+    /// as changed at the destination.
     pub(super) fn adopted(&self, known: Option<&Receipt>) -> Receipt {
         let Receipt {
             id,
@@ -141,8 +142,8 @@ impl Visit<'_> {
         })
     }
 
-    /// Fetches the tags of an object that should have some, because not every store counts them in
-    /// its response to a HEAD.
+    /// Fetches the tags of an object that is expected to have some, because not every store reports
+    /// the number of tags in its response to a HEAD.
     pub(super) async fn complete_tags(&self, found: &mut Receipt) -> Result<()> {
         if found.tags.is_empty() {
             match self
@@ -158,8 +159,8 @@ impl Visit<'_> {
         Ok(())
     }
 
-    /// Returns the key's entries in a listing, the newest first. Empty if the link's key may not
-    /// list them.
+    /// Returns the key's entries in the destination's listing, the newest first. Returns no entries
+    /// if this store's access key may not list them.
     pub(super) async fn listed(&self, versions: bool) -> Result<Vec<Listed>> {
         let bucket = &self.to.route.plan.destination.bucket;
         let mut list = ListRequest {
@@ -185,7 +186,7 @@ impl Visit<'_> {
         }
     }
 
-    /// Whether the current object was written at or before this time.
+    /// Whether the destination's current object was written at or before `at_ms`.
     pub(super) async fn predates(&self, there: &RemoteObject, at_ms: u64) -> Result<bool> {
         if there.modified_ms() / 1000 != at_ms / 1000 {
             return Ok(there.modified_ms() < at_ms);

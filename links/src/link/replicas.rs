@@ -16,8 +16,8 @@ use super::observe::RemoteObject;
 use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
 
-/// Size from which a HEAD precedes the upload. Sending a smaller replica twice costs less than a
-/// HEAD before each.
+/// From this size on, a HEAD checks whether the replica exists before it is uploaded. Sending a
+/// smaller replica twice costs less than a HEAD before each upload.
 const HEAD_FIRST_MIN_BYTES: u64 = 1 << 20;
 
 impl<'a> Reconciler<'a> {
@@ -108,9 +108,9 @@ impl<'a> Reconciler<'a> {
             },
             Err(TransferError::Remote(error)) if error.status() == Some(412) => {
                 if !version.is_delete_marker {
-                    // The 412 says that the destination has this version. If the version came from
-                    // there as a replica, it may have the id `null` or an imported id there, and
-                    // not be found.
+                    // The 412 says that the destination has this version. If the version was
+                    // originally replicated from the destination, it may have the id `null` or an
+                    // imported id there, so the lookup may not find it.
                     let is_there = self.adopt_replica(version, &id).await?
                         || version.replica_origin().is_some();
                     return if is_there { Ok(()) } else { Err(error.into()) };
@@ -129,7 +129,8 @@ impl<'a> Reconciler<'a> {
         .await
     }
 
-    /// Returns whether the destination has the version under this id.
+    /// Gives the version a receipt if the destination has it under this id, and returns whether it
+    /// does.
     async fn adopt_replica(&mut self, version: &Version, id: &str) -> Result<bool> {
         let found = self.visit.observe(Some(id)).await?.object;
         let Some(there) =
@@ -185,8 +186,9 @@ impl<'a> Reconciler<'a> {
     }
 }
 
-/// Returns whether the object has the version's tags and lock. They are kept up to date only on a
-/// replica, so another version with the same bytes may differ.
+/// Returns whether the destination's object has the version's tags and lock. Replication keeps tags
+/// and lock up to date only on the version's own replica, so another version with the same bytes
+/// may differ.
 fn has_tags_and_lock_of(version: &Version, there: &RemoteObject) -> bool {
     let (ours, theirs) = (
         &Visit::with_state_of(version, Receipt::default()),

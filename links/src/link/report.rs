@@ -2,9 +2,9 @@
 //! ("there"), and looks up the operator's choice of a side.
 //!
 //! A key has one stored record. The record's *fingerprint* identifies the states to which a choice
-//! applies. It has one word `THERE:HERE` for each finding, made of a digest of each side's state. A
-//! choice stays valid as long as the side that it discards is unchanged. So it also works if the
-//! side that it keeps is written often.
+//! applies. For each difference it has one word `THERE:HERE`, made of a digest of each side's
+//! state. A choice stays valid as long as the side that it discards is unchanged. So the choice
+//! also works if the side that it keeps is written often.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -17,15 +17,15 @@ use uuid::Uuid;
 
 use crate::remote::Result;
 
-/// The first word of a fingerprint if the comparison included replicas. Later comparisons must
-/// include them too.
+/// The first word of a fingerprint if the comparison included replicas (versions that were
+/// themselves replicated to this store). Later comparisons must include them too.
 const WITH_REPLICAS: &str = "replicas ";
 
 pub(super) struct Report {
     pub(super) sends_replicas: bool,
     record: Option<DifferenceRecord>,
     recorded_digests: HashSet<String>,
-    /// The kind, the reason and the word of the fingerprint.
+    /// For each difference: its kind, its reason, and its word in the fingerprint.
     findings: BTreeSet<(DifferenceKind, String, String)>,
     expiring: BTreeSet<Uuid>,
 }
@@ -52,7 +52,8 @@ impl Report {
             .any(|it| it.0 != DifferenceKind::LeftOut)
     }
 
-    /// The side that the operator chose for these states. Without one, both are kept.
+    /// Returns the side that the operator chose for these states, or `Both` if no choice applies to
+    /// them.
     pub(super) fn choice(&self, there: &str, here: &str) -> Choice {
         let [there, here] = digests(there, here);
         match self.record.as_ref().and_then(|it| it.choice) {
@@ -72,7 +73,8 @@ impl Report {
     pub(super) fn add_expiring(&mut self, reason: String, uid: Uuid) {
         self.expiring.insert(uid);
         // Older releases used the text "left out", and did not let such a version expire. The new
-        // text changes the fingerprint, so that an acceptance from then does not count.
+        // text changes the fingerprint, so that an acceptance under an older release does not
+        // count.
         let there = "left out, may expire";
         self.add(DifferenceKind::LeftOut, reason, there, &uid.to_string());
     }

@@ -43,7 +43,8 @@ pub(super) struct OpenRoute {
     /// Set if the destination is a versioned bucket of another Holdfast, which accepts replicas
     /// with their version ids. The value identifies this bucket as the origin of those replicas.
     pub(super) origin: Option<String>,
-    /// Whether the destination is known not to read keys as paths.
+    /// Whether the destination is known not to interpret keys as paths, in which `..` or `//` would
+    /// be normalized.
     pub(super) has_literal_keys: bool,
     /// Whether the destination is a Holdfast, with or without versioning.
     pub(super) is_holdfast: bool,
@@ -221,8 +222,8 @@ impl OpenRoute {
             .request(method, &self.route.plan.destination.bucket, key)
     }
 
-    /// Returns whether the destination has a default KMS key. Returns false if the link's key may
-    /// not read the setting.
+    /// Returns whether the destination has a default KMS key. Returns false if this store's access
+    /// key may not read the setting.
     pub(super) async fn has_default_kms(&self) -> Result<bool> {
         let read = || async {
             match self
@@ -299,7 +300,8 @@ impl OpenRoute {
             if busy.len() <= parallel {
                 let due = metadata.due_keys(&self.route, 3 * parallel).await?;
                 self.check_not_restored().await?;
-                // A comparison adds keys only when few wait, so that it delays new writes little.
+                // A comparison queues more keys only when few are waiting, so that it hardly delays
+                // new writes.
                 let has_capacity = due.len() < 3 * parallel;
                 for queued in due {
                     if busy.insert(queued.key.clone()) {

@@ -26,7 +26,8 @@ use crate::remote::{
     CONCURRENT_PARTS, Description, Result, TransferError, encoded_words, even_parts, retrying,
 };
 
-/// A larger object is sent in parts even if it was written whole, so that a broken connection repeats only one.
+/// A larger object is sent in parts even if it was written by one PUT, so that a broken connection
+/// repeats only one part.
 const MAX_SINGLE_PUT_LEN: u64 = 256 << 20;
 /// The pauses before a failed completion is repeated. They are long, because the alternative is to send all parts again.
 const COMPLETION_RETRY_MS: [u64; 8] = [50, 200, 1000, 2000, 4000, 8000, 15_000, 30_000];
@@ -82,7 +83,7 @@ impl Visit<'_> {
     /// The receipt has the tags that were stored.
     pub(super) async fn put(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
         let (limitations, mut sent) = (&self.to.remote.limitations, version.clone());
-        // One retry for each limitation.
+        // One retry for each of the two limitations.
         let mut retries = 0..2;
         loop {
             if limitations.lacks_tags() {
@@ -213,7 +214,8 @@ impl Visit<'_> {
         complete(request, parts).await
     }
 
-    /// Gives user metadata the form that S3 demands. Holdfast and MinIO store UTF-8 as it is.
+    /// Encodes non-ASCII user metadata by RFC 2047, as S3 requires. That is skipped for Holdfast
+    /// and MinIO, which store UTF-8 unchanged.
     async fn encode_metadata(&self, mut attributes: Attributes) -> Result<Attributes> {
         let is_ascii = attributes.user.values().all(|it| it.is_ascii());
         if !(is_ascii || self.to.is_holdfast || self.to.is_minio().await?) {
@@ -345,7 +347,7 @@ impl Visit<'_> {
 pub(super) const LOSES_KMS_KEY: &str = "it has SSE-KMS, and at the destination it could be read without kms:Decrypt. Give that \
     bucket a default KMS key which the link's key may see, or accept SSE-S3 by enabling SseKmsEncryptedObjects in the rule";
 
-/// The headers for the KMS key of `own`, or for SSE-S3 if it has none.
+/// Returns the encryption headers for the KMS key of `own`, or for SSE-S3 if there is no KMS key.
 pub(super) fn encrypted_like(own: Option<&Encryption>) -> Vec<(String, String)> {
     let method = |name: &str| (header::ENCRYPTION.to_string(), name.to_owned());
     let Some(Encryption::Kms(kms)) = own else {
@@ -360,7 +362,8 @@ pub(super) fn encrypted_like(own: Option<&Encryption>) -> Vec<(String, String)> 
     headers
 }
 
-/// Lets a write succeed only if the current object has this ETag, or with `None` only if there is none.
+/// Makes a write conditional: it succeeds only if the current object has this ETag, or, for `None`,
+/// only if there is no current object.
 pub(super) fn conditional(request: Request, etag: Option<&str>) -> Request {
     match etag {
         Some(etag) => request.header("if-match", format!("\"{etag}\"")),

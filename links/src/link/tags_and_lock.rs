@@ -1,10 +1,22 @@
 //! Updates the tags, the legal hold and the retention of versions that are already replicated to a
-//! destination ("there").
+//! destination.
 //!
-//! Each of the three is replaced only if the destination still has the value in the version's
-//! *receipt*, which records what this store last sent. Any other value is a conflict for the
-//! operator. S3 has no conditional request for them, so they are read just before. A retention is
-//! never weakened.
+//! A version's *receipt* records the values that this store last sent. A field is overwritten only
+//! if the destination still has the receipt's value, or if no client has set the field there. Any
+//! other value is a conflict for the operator. S3 has no conditional request for these fields, so
+//! they are read from the destination just before they are written. A retention is never weakened.
+//!
+//! In the code, `sent` is the stored receipt, `ours` has the local values, and `theirs` has the
+//! values at the destination. The special receipt `Receipt::SEEN` describes the destination's
+//! current object, and is updated together with the receipt of that object's version.
+//!
+//! A receipt has three levels of certainty about the destination's values:
+//!
+//! - Normally, the destination is assumed to have the receipt's values.
+//! - With `is_uncertain`, it may have the values in `attempted` instead, so the next update must
+//!   read them. `unconfirmed()` sets this flag.
+//! - With `is_uncertain` and no `attempted` (`is_unknown()`), it may have any values, and they may
+//!   be newer than the local ones.
 
 use holdfast_gateway::ops::transfer::{self, shown_lock};
 use holdfast_metadata::links::{Choice, DifferenceKind, Receipt};
@@ -31,7 +43,8 @@ enum Field {
 }
 
 impl Reconciler<'_> {
-    /// Returns whether the destination still has the version. Marks its receipt if its tags or lock have changed there.
+    /// Returns whether the destination still has the version. If its tags or lock have changed
+    /// there, marks the receipt as uncertain, so that the next update examines them.
     pub(super) async fn compare(&mut self, version: &Version) -> Result<bool> {
         let Some((sent, there)) = self.find_sent(version).await? else {
             return Ok(false);
@@ -53,7 +66,8 @@ impl Reconciler<'_> {
             .map(|it| (sent.clone(), it)))
     }
 
-    /// Updates those of `selected_versions` whose receipts are outdated.
+    /// Updates the tags and lock of each version in `wanted` whose receipt is outdated. `wanted`
+    /// has the versions that the replication rules select, the oldest first.
     pub(super) async fn update_all(&mut self, wanted: &[&Version]) -> Result<()> {
         let mut is_replaced = false;
         for &version in wanted.iter().rev() {
@@ -61,7 +75,7 @@ impl Reconciler<'_> {
                 continue;
             };
             // Without version ids, only the newest version can be addressed at the destination. So
-            // just mark the receipt of an older one as up to date.
+            // the receipt of an older version is only marked as up to date.
             if is_replaced && sent.id.is_none() {
                 self.save(vec![(
                     version.uid,
@@ -118,7 +132,8 @@ impl Reconciler<'_> {
             }
         }
         if !pushed.is_empty() {
-            // Record both states, because if the response is lost, the destination may have either.
+            // Record the old and the new values, because if the response is lost, the destination
+            // may have either.
             let (mut before, mut after) = (sent.clone(), sent.clone());
             for field in &pushed {
                 field.copy(theirs, &mut before);
@@ -168,7 +183,9 @@ impl Reconciler<'_> {
             || is_other_store && self.visit.metadata().reconcile_pending().await?.is_some())
     }
 
-    /// The side whose value is kept. `None` if nothing is to be done.
+    /// Decides which side's value of a field is kept: `Here` for the local one, `There` for the
+    /// destination's. `Both` means that each side keeps its value, and a conflict has been
+    /// reported. `None` means that there is nothing to do.
     fn decide(
         &mut self,
         field: Field,
@@ -190,8 +207,7 @@ impl Reconciler<'_> {
         let is_own = there == state(sent) || Some(&there) == attempted.as_ref();
         let is_free = match field {
             Field::Tags => there == unset && self.visit.queued.sends_replicas,
-            // `is_free` means that no client has set the field there. A client can turn a hold off
-            // but can't remove it, so an absent hold was never set.
+            // A client can turn a hold off but can't remove it, so an absent hold was never set.
             Field::LegalHold => theirs.lock.legal_hold.is_none(),
             // The destination may have applied its default retention.
             Field::Retention => state(sent) == unset && !self.visit.to.route.plan.is_mirror(),
@@ -262,7 +278,8 @@ impl Reconciler<'_> {
 }
 
 impl Field {
-    /// Returns a form of the field that is equal for values with the same effect.
+    /// Returns the field's value in a normalized form, for comparisons. An absent legal hold equals
+    /// one that is off, and an expired retention equals none.
     fn state(self, of: &Receipt, now_ms: u64) -> serde_json::Value {
         match self {
             Self::Tags => json!(of.tags),
@@ -326,7 +343,8 @@ impl Field {
     }
 }
 
-/// The retention unless it has expired, in whole seconds as some stores keep it.
+/// Returns the retention unless it has expired. The date is rounded down to whole seconds, because
+/// some stores keep no more.
 fn active_retention(receipt: &Receipt, now_ms: u64) -> Option<Retention> {
     let retention = receipt.destination_lock().retention?;
     let until_ms = retention.until_ms / 1000 * 1000;

@@ -37,13 +37,14 @@ pub(super) struct Visit<'a> {
 pub(super) enum Write<'a> {
     /// As a replica with its id and date, at another Holdfast.
     Replica,
-    /// As the current object, on condition that the existing one has this ETag, or for `None` that
-    /// there is none.
+    /// As the current object. The write is conditional on the existing object having this ETag, or,
+    /// for `None`, on there being no object.
     Over(Option<&'a str>),
     Unconditional,
 }
 
-/// A key's versions, and what is known about them at the destination.
+/// The state of one visit: the key's local versions, their receipts, and the differences found so
+/// far.
 pub(super) struct Reconciler<'a> {
     pub(super) visit: Visit<'a>,
     /// The key's versions, the oldest first.
@@ -57,8 +58,8 @@ impl<'a> Visit<'a> {
         &self.to.engine.metadata
     }
 
-    /// Brings the key up to date. Returns the reason if the key is held back, or if a difference
-    /// remains that is not accepted.
+    /// Brings the key up to date. Returns the reason if a policy forbids sending the key, or if a
+    /// difference remains that the operator has not accepted.
     pub(super) async fn run(self) -> Result<Option<String>> {
         let (metadata, route) = (self.metadata(), &self.to.route);
         let subject = Subject::Key(self.key.to_owned());
@@ -88,8 +89,8 @@ impl<'a> Visit<'a> {
         {
             reconciler.check_extra_key().boxed().await?;
         }
-        // Store the report before removing receipts, because those of deleted versions may be the
-        // only sign of a difference.
+        // Store the report before removing receipts, because the receipts of deleted versions may
+        // be the only sign of a difference.
         let reason = reconciler
             .report
             .store(metadata, route.pair(), subject)
@@ -215,7 +216,8 @@ impl<'a> Reconciler<'a> {
         Ok(())
     }
 
-    /// Lets the next visit recognise the version if the response to its upload is lost.
+    /// Stores the receipt `IN_FLIGHT`, so that the next visit recognises the version if the
+    /// response to its upload is lost.
     pub(super) async fn record_in_flight(&mut self, version: &Version) -> Result<()> {
         let receipt = Receipt {
             etag: version.etag.clone(),
@@ -247,7 +249,8 @@ impl<'a> Reconciler<'a> {
     pub(super) fn leave_out(&mut self, version: &Version, reason: &str) {
         let reason = of_version(version, reason);
         // Lifecycle rules don't wait for a mirror, so its versions need no receipt to expire. For a
-        // mirror, a skipped receipt marks a restored version instead.
+        // mirror, a receipt with `is_skipped` instead marks a version that was restored after the
+        // loss of a region.
         if self.visit.to.route.plan.is_mirror() {
             let uid = version.uid.to_string();
             self.report

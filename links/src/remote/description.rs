@@ -23,7 +23,8 @@ pub(crate) struct Description {
     /// nothing here.
     pub(crate) class: Option<StorageClass>,
     pub(crate) lock: LockState,
-    /// The headers of its object lock that Holdfast has no equivalent of, such as an event hold.
+    /// The headers of the object's lock for which Holdfast has no equivalent, such as an event
+    /// hold.
     pub(crate) unknown_lock: Option<String>,
     pub(crate) is_encrypted: bool,
     /// Encrypted with SSE-S3.

@@ -1,6 +1,7 @@
 //! User metadata in the form of RFC 2047, which S3 uses for text that is not ASCII.
 //!
-//! AWS reads other bytes as Latin-1. It decodes the words that it receives, and may encode them in another way.
+//! AWS reads unencoded non-ASCII bytes as Latin-1. It decodes the encoded words that it receives,
+//! and may return them in another encoding.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +16,8 @@ pub(crate) fn encode(text: &str) -> String {
     }
 }
 
-/// The text that `value` stands for. A word that is invalid or has another character set stays as it is.
+/// Decodes the encoded words in `value`. A word that is invalid, or has an unsupported character
+/// set, is left unchanged.
 pub(crate) fn decode(value: &str) -> String {
     let (mut text, mut held_space) = (String::new(), None::<String>);
     for piece in value.split_inclusive([' ', '\t']) {

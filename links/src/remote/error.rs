@@ -37,7 +37,9 @@ impl TransferError {
         }
     }
 
-    /// Whether an immediate retry may help, and the failed attempt did not already take half a minute.
+    /// Whether an immediate retry may help. The error must be transient. Stalls and throttling are
+    /// excluded because the failed attempt has already taken half a minute, and so is an expired
+    /// temporary key.
     pub(crate) fn is_brief(&self) -> bool {
         self.is_transient()
             && !matches!(
@@ -74,7 +76,8 @@ impl TransferError {
     }
 }
 
-/// Repeats `attempt` a few times while it fails with an error that `is_retried`. Its argument counts from 0.
+/// Repeats `attempt` a few times while it fails with an error for which `is_retried` is true.
+/// `attempt` gets the number of the attempt, starting at 0.
 pub(crate) async fn retrying<T, F>(
     is_retried: fn(&TransferError) -> bool,
     attempt: impl Fn(usize) -> F,

@@ -1,5 +1,5 @@
-//! The S3 features that a destination lacks, as R2 and B2 do. Each process learns them from the
-//! first refusal.
+//! The S3 features that a replication destination lacks, as Cloudflare R2 and Backblaze B2 lack
+//! some. Each process detects them from the first request that is refused.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,8 @@ impl Limitations {
         self.needs_even_parts.load(Ordering::Relaxed) && !are_even(parts)
     }
 
-    /// [`Self::learn`] for a request that is only about tags, whose 501 need not name them.
+    /// Like [`Self::learn`], for a request that is only about tags. Any 501 then shows that tags
+    /// are unsupported, even if its message does not mention them.
     pub(crate) fn learn_from_tagging(&self, error: &TransferError) -> bool {
         let is_missing = matches!(error, TransferError::Remote(it) if it.status() == Some(501));
         self.lacks_tags.fetch_or(is_missing, Ordering::Relaxed);
@@ -51,7 +52,7 @@ impl Limitations {
     }
 }
 
-/// Only the last part may be shorter than the others.
+/// Whether all parts have the same length, except that the last may be shorter.
 fn are_even(parts: &[Range<u64>]) -> bool {
     let len = |part: &Range<u64>| part.end - part.start;
     parts.split_last().is_none_or(|(last, others)| {

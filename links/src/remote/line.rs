@@ -39,9 +39,9 @@ pub(crate) struct TransferLimiter {
 struct State {
     active: u64,
     limit: u64,
-    /// Number of active transfers that have stalled and no longer count against the limit, so that
-    /// new ones can start. `generation` is incremented when they are written off, which tells them
-    /// from the new ones.
+    /// Number of active transfers that have stalled. They no longer count against the limit, so
+    /// that new transfers can start. `generation` is incremented when they are declared stalled,
+    /// which distinguishes them from the new transfers.
     stalled: u64,
     generation: u64,
     /// The throughput that each transfer should get, in bytes per second.
@@ -111,7 +111,7 @@ impl TransferLimiter {
         }
     }
 
-    /// Returns why large transfers make no progress, if they don't.
+    /// If large transfers make no progress, returns the reason.
     pub(super) fn obstacle(&self) -> Option<String> {
         let state = self.state.lock();
         if state.active > 0 && state.last_progress.elapsed() >= REPORT_STALL_AFTER {

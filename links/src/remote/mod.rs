@@ -144,7 +144,7 @@ impl Remote {
         }
     }
 
-    /// Returns why background transfers are running without progress, if they are.
+    /// If background transfers are running without progress, returns the reason.
     pub(crate) fn obstacle(&self) -> Option<String> {
         Some(match self.client.throttling() {
             Some(cause) => format!(
@@ -222,7 +222,7 @@ impl Remote {
 }
 
 impl Engine {
-    /// The link of this name, with its current settings.
+    /// Returns the connection for the link with this name, with its current settings.
     #[boxed]
     pub async fn remote(&self, name: &str) -> Result<Arc<Remote>> {
         let link = self.metadata.links(Some(name)).await?.pop();
@@ -289,7 +289,7 @@ fn credentials(settings: &LinkSettings, secret: &str) -> Credentials {
     }
 }
 
-/// Splits an object that has no usable parts of its own.
+/// Returns part ranges of equal size, for an object that has no usable parts of its own.
 pub(crate) fn even_parts(size: u64) -> Vec<std::ops::Range<u64>> {
     let len = size.div_ceil(10_000).max(64 << 20);
     (0..size.div_ceil(len))

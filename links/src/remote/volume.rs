@@ -175,7 +175,7 @@ fn failure(error: holdfast_minio::Error) -> Error {
     refusal(status, code, error.to_string())
 }
 
-/// A header that HTTP can't carry is left out, as MinIO leaves it out.
+/// Adds a header. One that HTTP can't carry is left out, as MinIO does.
 fn add(headers: &mut HeaderMap, name: &str, value: impl AsRef<[u8]>) {
     if let (Ok(name), Ok(value)) = (
         HeaderName::try_from(name),
@@ -345,7 +345,8 @@ fn tagging(object: &Object) -> String {
     format!("<Tagging><TagSet>{tags}</TagSet></Tagging>")
 }
 
-/// Reads the first piece at once, so that most damage is reported before a response begins.
+/// Returns the body for a range. The first piece is read immediately, so that most damage is
+/// reported before the response begins.
 fn bytes(object: Object, range: Range<u64>) -> std::result::Result<Body, Error> {
     let len = range.end - range.start;
     let mut pieces = object.read(range);

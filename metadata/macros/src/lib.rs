@@ -1,4 +1,5 @@
-//! Declares an operation of the metadata once, at its SQL.
+//! Attribute macros that generate a `Metadata` method from the function that holds an operation's
+//! SQL.
 //!
 //! ```text
 //! /// Returns the number of webhooks.
@@ -19,10 +20,12 @@ use syn::{Error, FnArg, Ident, ItemFn, Pat, Token, Type, parse_quote};
 
 /// Adds a method that runs the function as a query, and retries it after a failover.
 ///
-/// By default each statement sees its own state, and may read whole tables. Options:
+/// By default each statement sees its own snapshot of the database, and may read whole tables.
+/// Options:
 ///
-/// - `snapshot`: its statements all see one state.
-/// - `lookup`, `key`: it reads little. See `engine::Extent`.
+/// - `snapshot`: all statements of the query see the same snapshot.
+/// - `lookup`: the query reads only a few rows or one page, through an index.
+/// - `key`: like `lookup`, and each statement finds its rows by a key. See `engine::Extent`.
 #[proc_macro_attribute]
 pub fn query(options: TokenStream, function: TokenStream) -> TokenStream {
     expand(options, function, |options, name, arguments| {
@@ -47,8 +50,10 @@ pub fn query(options: TokenStream, function: TokenStream) -> TokenStream {
 ///
 /// Options:
 ///
-/// - `keeps_settings`: sets `Apply::MAY_CHANGE_SETTINGS` to false.
-/// - `shapes_new_bytes`: sets `Apply::SHAPES_NEW_BYTES`.
+/// - `keeps_settings`: the command changes no access key, bucket row or policy, which SQLite's
+///   engine caches. Sets `Apply::MAY_CHANGE_SETTINGS` to false.
+/// - `shapes_new_bytes`: the command changes how or where a PUT writes its bytes, so it must wait
+///   until no gateway uses the old settings. Sets `Apply::SHAPES_NEW_BYTES`.
 ///
 /// A command that needs the other items of `Apply` implements that trait instead.
 #[proc_macro_attribute]

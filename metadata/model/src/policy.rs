@@ -352,8 +352,8 @@ impl Policy {
             || self.regions.iter().any(|named| named.class.is_some())
     }
 
-    /// Returns how a blob of `len` bytes is stored in a region. All rules are assumed to match the
-    /// key, so call [`Policy::for_key`] first.
+    /// Returns the scheme (layout, drives and write quorum) for a blob of `len` bytes in a region.
+    /// All rules are assumed to match the key, so call [`Policy::for_key`] first.
     pub fn scheme_in(&self, region: &Region, len: u64) -> Scheme {
         let fits = |rule: &&PolicyRule| {
             len >= rule.at_least_bytes && rule.below_bytes.is_none_or(|below| len < below)

@@ -1,4 +1,5 @@
-//! The state of a re-encode job.
+//! The state of a re-encode job, which converts existing blobs to the layout of their current
+//! storage policy.
 
 use holdfast_types::BlobId;
 use serde::{Deserialize, Serialize};

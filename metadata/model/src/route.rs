@@ -116,7 +116,8 @@ pub struct RoutePlan {
 }
 
 impl RoutePlan {
-    /// Whether the route keeps the current objects of an import's source up to date.
+    /// Whether the route is a mirror, which keeps the current objects of an import's source up to
+    /// date.
     pub const fn is_mirror(&self) -> bool {
         self.rules.is_empty()
     }

@@ -33,7 +33,7 @@ pub struct UsageParameters {
 /// Validated [`UsageParameters`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageQuery {
-    /// What a row stands for.
+    /// How the rows are grouped.
     pub by: Grouping,
     /// [`MINUTE_MS`] or [`DAY_MS`].
     pub period_ms: u64,
@@ -45,7 +45,7 @@ pub struct UsageQuery {
     pub bucket: Option<String>,
 }
 
-/// What a row of a report stands for.
+/// How the rows of a report are grouped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "the names say it")]
@@ -56,7 +56,7 @@ pub enum Grouping {
     Key,
 }
 
-/// A parameter that selects no report.
+/// An invalid parameter of a request for a report.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{parameter}` must be {expected}")]
 pub struct InvalidUsageParameter {
@@ -67,7 +67,7 @@ pub struct InvalidUsageParameter {
 /// The usage of a span of time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageReport {
-    /// What a row stands for.
+    /// How the rows are grouped.
     pub by: Grouping,
     /// The rows with the most space first, then those with the most requests.
     pub rows: Vec<UsageRow>,
@@ -104,7 +104,8 @@ pub struct UsagePeriod {
     pub figures: Figures,
 }
 
-/// Traffic and space. Users, keys and minutes have no space.
+/// Traffic and storage figures. The storage figures don't apply to users, to access keys, or to
+/// reports by minutes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "docs/usage.md describes them")]
 pub struct Figures {
@@ -136,7 +137,8 @@ pub struct FolderUsage {
     pub folder: String,
     /// The start of the day of its last read. `None` if it was never read.
     pub last_read_ms: Option<u64>,
-    /// If false, the last read was on that day or earlier, or there was none.
+    /// Whether `last_read_ms` is exact. If false, it is only an upper bound: the last read was on
+    /// that day or earlier, or there was none.
     pub is_exact: bool,
     /// Its current objects in this page, if sizes were requested.
     pub objects: Option<u64>,

@@ -193,7 +193,7 @@ pub struct ExaminedCounts {
     pub versions: u64,
     /// Blobs in any state.
     pub blobs: u64,
-    /// Fragments that belong to a placement.
+    /// Fragments that belong to a placement, the record of which drives hold a blob's fragments.
     pub fragments: u64,
     /// Fragments that belong to no placement.
     pub unplaced_fragments: u64,

@@ -262,8 +262,8 @@ pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
     )
 }
 
-/// Takes the bucket's shared lock for a publishing transaction. Until that ends, the bucket can't
-/// be deleted or its versioning changed.
+/// Takes the bucket's shared lock, for a transaction that commits a write. Until the transaction
+/// ends, the bucket can't be deleted or its versioning changed.
 pub(crate) async fn lock_shared(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::lock_and_fetch(tx, Lock::bucket(name).share(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
@@ -277,8 +277,8 @@ pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Opti
     row.as_ref().map(read_for_write).transpose()
 }
 
-/// Takes the bucket's exclusive lock, to change a setting that writes depend on. No write can
-/// publish meanwhile.
+/// Takes the bucket's exclusive lock, to change a setting that writes depend on. No write to the
+/// bucket can commit meanwhile.
 pub(crate) async fn lock_exclusive(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::lock_and_fetch(tx, Lock::bucket(name).exclusive(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;

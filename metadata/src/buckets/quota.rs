@@ -24,7 +24,7 @@ use crate::model::{Bucket, BucketId, Quota, RemainingQuota, Usage};
 use crate::objects::locks::Lock;
 use crate::sql::{Statement, Tx, values};
 
-/// What a write adds to the totals of its bucket.
+/// The amounts that a write adds to the totals of its bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Growth {
     pub(crate) versions: i64,

@@ -49,7 +49,8 @@ impl Position {
 }
 
 impl Source {
-    /// Returns `page`, which was listed from `from`, or a complete one in its place.
+    /// Returns `page`, which was listed from the marker `from`, unless MinIO may have cut it short.
+    /// In that case, lists it again in a way that omits no keys.
     pub(crate) async fn complete_page(
         &self,
         list: ListRequest<'_>,
@@ -83,7 +84,8 @@ impl Source {
         Ok(self.client.list(list, &marker(NEW_CACHE)).await?)
     }
 
-    /// The deepest folder of `key`, below the prefix, before which MinIO's walk would count too many entries.
+    /// Returns the deepest folder of `key`, below the prefix, that has so many entries sorted just
+    /// before it that MinIO's walk would cut the page short.
     async fn affected_folder<'k>(
         &self,
         list: ListRequest<'_>,

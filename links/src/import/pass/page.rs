@@ -20,7 +20,8 @@ use crate::remote::{Result, TransferError, retrying};
 pub(crate) const AFTER_ALL_KEYS: &[u8] = &[0xFF];
 
 pub(crate) struct Page {
-    /// The listed versions of each key, and its state here. A key that the source has deleted has no versions.
+    /// For each key: its versions in the source's listing, and its local state. A key that the
+    /// source has deleted has no listed versions.
     pub(crate) keys: BTreeMap<String, (Vec<Version>, KeyState)>,
     /// The recorded differences of those keys.
     pub(crate) records: BTreeMap<String, DifferenceRecord>,
@@ -59,7 +60,7 @@ impl Page {
         })
     }
 
-    /// Reads both sides.
+    /// Reads a page of the source, and adds the local state of the same range of keys.
     pub(crate) async fn join(
         source: &Source,
         metadata: &Metadata,

@@ -1,9 +1,9 @@
-//! Keeps a bucket's settings in step with the source of its import, in each pass over the bucket.
+//! Keeps a bucket's settings in sync with the source of its import, in each pass over the bucket.
 //!
-//! The merge is three-way. The *base* is the pair of documents, here and at the source, as last
-//! merged. A change at the source is taken over unless the setting was changed here too. That is a
-//! conflict, for which the operator chooses a side. If the source is the drive folders of a stopped
-//! MinIO, a *return* means that MinIO has run on them again.
+//! The merge is three-way. The *base* is the pair of documents as last merged: the local one
+//! (`here`) and the source's (`there`). A change at the source is applied unless the setting was
+//! changed locally too. That is a conflict, for which the operator chooses a side. If the source is
+//! the drive folders of a stopped MinIO, a *return* means that MinIO has run on them again.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ const MAX_EARLIER_DOCUMENTS: usize = 8;
 const EARLIER_DOCUMENT: &str =
     "the source has an earlier document again, so it may have gone back in time";
 
-/// Whether a setting of the source is recorded as having returned to an earlier document.
+/// Whether a recorded conflict says that the source has reverted a setting to an earlier document.
 pub(crate) async fn has_earlier_setting(metadata: &Metadata, bucket: BucketId) -> Result<bool> {
     for setting in SETTINGS.into_iter().filter(|it| it.is_risky()) {
         let subject = Subject::Setting(setting.name.to_owned());
@@ -57,7 +57,7 @@ enum MergeResult {
 }
 
 impl Engine {
-    /// Takes over the source's changes of the bucket's settings now, instead of in the next pass.
+    /// Applies the source's changes of the bucket's settings now, instead of in the next pass.
     pub fn refresh_settings<'a>(&'a self, import: &'a Import) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move { self.follow_settings(import).await.map(drop) })
     }

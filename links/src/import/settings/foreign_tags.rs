@@ -1,4 +1,4 @@
-//! Leaves the tags that no client may set here, such as `aws:cloudformation:stack-name`, out of the
+//! Removes the tags that no client may set here, such as `aws:cloudformation:stack-name`, from the
 //! bucket settings that an import reads from another S3 service.
 
 use holdfast_s3::op::{TagSet, Tagged};
@@ -7,7 +7,8 @@ use holdfast_s3_client::xml;
 
 use crate::remote::Result;
 
-/// The setting's document without such tags, or `None` if nothing is left. Adds a note for each.
+/// Returns the setting's document without such tags, or `None` if nothing is left. Adds a note for
+/// each removed tag or rule.
 pub(crate) fn leave_out(
     setting: &str,
     document: String,

@@ -103,13 +103,13 @@ impl Setting {
         ["lifecycle", "policy"].contains(&self.name)
     }
 
-    /// Returns whether `here` sets a default KMS key. That key is kept, because the source's keys
-    /// can't be imported.
+    /// Returns whether the local document `here` sets a default KMS key. That key is kept, because
+    /// the source's keys can't be imported.
     pub(super) fn has_local_kms_key(self, here: Option<&str>) -> bool {
         self.name == "encryption" && here.is_some_and(|it| it.contains("aws:kms"))
     }
 
-    /// The operation that stores the document.
+    /// Parses the document into the S3 operation that stores it.
     pub(crate) fn parse(self, source: &Source, document: &str) -> Result<Operation> {
         let mut operation = operation(source, self.put, document)?;
         if let Operation::PutBucketEncryption(put) = &mut operation {

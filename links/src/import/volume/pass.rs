@@ -36,7 +36,8 @@ pub(crate) struct VolumePass {
     /// False if the bucket does not fit. Its keys are then not copied, but are still checked for
     /// anything that would prevent reading them.
     copies: bool,
-    /// Set if this pass is a release: the time at which the bucket's first release was ordered.
+    /// Set if this pass is a release: the time at which the operator first requested the bucket's
+    /// release.
     released_ms: Option<u64>,
     /// Whether the pass waits for the repair of a damaged copy. True in the second round, until one
     /// key is still damaged after all of [`REPAIR_POLL_SECONDS`].

@@ -61,24 +61,24 @@ pub struct ReleaseForecast {
     pub obstacles: Vec<String>,
     /// `None` while a drive or a bucket's files are missing.
     pub space: Option<SpaceForecast>,
-    /// The objects, settings and users that MinIO has and this store lacks, or has in a weaker
-    /// form.
+    /// The objects, settings and users that MinIO has and this store lacks, or has only with less
+    /// protection.
     pub left_out: Vec<String>,
-    /// The buckets whose keys survive the loss of fewer drives here than in MinIO.
+    /// The buckets with keys that tolerate fewer drive failures here than in MinIO.
     pub weaker: Vec<String>,
 }
 
-/// The part of a forecast that is cheap enough for the status.
+/// The part of a release's forecast that is cheap enough to compute for a status request.
 #[derive(Debug, Clone, Default)]
 pub struct ReleaseOutlook {
-    /// Names the drives that are offline.
+    /// A message that names the offline drives, if there are any.
     pub offline_drives: Option<String>,
     /// The forecast from the sizes recorded by the last copy passes. Known only if a bucket did not
     /// fit, and none is being copied.
     pub space: Option<SpaceForecast>,
 }
 
-/// The files that remain on MinIO's volume.
+/// The result of an attempt to retire a volume, with the data that remains on it.
 #[derive(Default)]
 pub struct VolumeEnd {
     /// Buckets with objects or an open import, which still need MinIO's own folder.
@@ -210,7 +210,8 @@ impl Engine {
         }
     }
 
-    /// Returns the outlook for releasing these open imports from volumes.
+    /// Returns the cheap part of the forecast for releasing these open imports from MinIO's
+    /// volumes.
     ///
     /// # Errors
     /// If the metadata can't be read.

@@ -25,18 +25,18 @@ use crate::remote::{Result, TransferError};
 
 /// A fragment's header, and half a page of padding.
 const FRAGMENT_OVERHEAD: u64 = 2304;
-/// A version's rows, and their journal.
+/// The space for a version's metadata rows, and for their entries in the metadata journal.
 const VERSION_OVERHEAD: u64 = 2048;
 /// A margin for the database's log and the drives' indexes. The forecast adds one percent of the
 /// size of the copies to it.
 const MARGIN: u64 = 8 << 20;
 
-/// The raw space that a release needs.
+/// The raw space (including parity) that a release needs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SpaceForecast {
-    /// The size of the copies that it still has to make.
+    /// The size of the copies that the release still has to make.
     pub copy_bytes: u64,
-    /// The free space that it needs at its start.
+    /// The free space that the release needs at its start.
     pub needed_bytes: u64,
     /// The part of `needed_bytes` that is not free.
     pub missing_bytes: u64,
@@ -48,7 +48,7 @@ pub(crate) struct BucketSurvey {
     pub(crate) space: ReleaseSpace,
     /// Number of keys that survive the loss of fewer drives here than in MinIO.
     pub(super) weaker_keys: u64,
-    /// The greatest parity that one of those keys has in MinIO.
+    /// The highest parity that MinIO has for any key counted in `weaker_keys`.
     pub(super) minio_parity: usize,
     /// A key was changed here, MinIO was started again after that, and the import has not compared
     /// the key since.
@@ -59,7 +59,8 @@ pub(crate) struct BucketSurvey {
 struct SharedDisks(Vec<Vec<String>>);
 
 impl SharedDisks {
-    /// A drive on another machine has no path here, and shares no disk. Blocks.
+    /// Finds the shared disks, with blocking I/O. A drive on another machine has no path here, and
+    /// shares no disk.
     fn find(folders: &[PathBuf], drives: &[Drive]) -> Self {
         let device = |path: &Path| Some(path.metadata().ok()?.dev());
         let online = drives.iter().filter(|it| it.state.readable());
@@ -109,7 +110,8 @@ impl Engine {
         policy.ok_or(TransferError::Changed)
     }
 
-    /// The least parity among the key's copies. They keep their layout when the policy changes.
+    /// Returns the lowest parity among the key's imported copies. The policy can't tell, because
+    /// copies keep their layout when it changes.
     async fn stored_parity(&self, state: &KeyState) -> Result<Option<u8>> {
         let mut parities = Vec::new();
         for copy in (state.versions.iter()).filter(|it| it.is_imported() && it.size > 0) {

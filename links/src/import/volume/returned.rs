@@ -46,18 +46,18 @@ pub(crate) enum AfterReturn {
     Open(Outcome),
 }
 
-/// The details of a conflict: how a key that was changed here differs from MinIO's. `theirs` are
-/// MinIO's versions, and `current` is the current version here.
+/// The details of a conflict: how a key that was changed here differs from MinIO's. `theirs` has
+/// MinIO's versions, and `current` is the current local version.
 struct KeyConflict {
     theirs: Vec<Version>,
     current: Option<Version>,
-    /// The current objects differ.
+    /// The current object here differs from MinIO's.
     is_replaced: bool,
     /// A write here has taken the id `null` of one of MinIO's old versions.
     hides_old_version: bool,
     /// MinIO's versions that were deleted here.
     removed: Vec<Version>,
-    /// Copies whose tags or lock were changed here, each with MinIO's.
+    /// The copies whose tags or lock were changed here, each with MinIO's tags and lock.
     relabelled: Vec<(Version, SourceState)>,
     /// MinIO's versions that have an unchanged or relabelled copy here.
     copied: Vec<VersionId>,
@@ -90,7 +90,8 @@ impl Source {
 }
 
 impl Engine {
-    /// Marks a key that a client is about to change, if no pass has done so since MinIO's last run.
+    /// Records the mark of a key that a client is about to change, if the key has a change from
+    /// before MinIO's last run and no mark yet.
     pub(crate) async fn mark_earlier_change(&self, bucket: BucketId, key: &str) -> Result<()> {
         let source = match none_if_ended(self.source(bucket).await) {
             Ok(Some(source)) if source.returned_ms().is_some() => source,
@@ -117,7 +118,8 @@ impl Engine {
 }
 
 impl KeySync<'_> {
-    /// Records the key's conflict, or carries out the choice. `space` is set in a pass that copies.
+    /// Records the key's conflict, or carries out the operator's choice. `space` is set in a pass
+    /// that copies objects.
     pub(crate) async fn resolve_return(
         &self,
         known: Option<&KeyState>,
@@ -202,13 +204,14 @@ impl KeySync<'_> {
             .await?)
     }
 
-    /// Compares the key with MinIO's. Returns `None` if the local changes hide nothing of MinIO's,
-    /// and have added nothing.
+    /// Compares the key with MinIO's. Returns `None` if the local changes neither hide any of
+    /// MinIO's data nor add any.
     async fn conflict(&self, state: &KeyState) -> Result<Option<KeyConflict>> {
         let theirs = self.source.versions_of(self.key).await?;
         let is_authoritative = |own: &Version| {
             let id = &own.version_id;
-            // With versioning, MinIO's newer versions arrive above a copy that was only relabelled.
+            // With versioning, MinIO's newer versions are imported above a copy of which only the
+            // tags or lock were changed here.
             let stays_current = id.is_null() || theirs.iter().all(|it| it.version_id != *id);
             !own.is_imported() || state.is_overridden(&id.0) && stays_current
         };
@@ -253,7 +256,7 @@ impl KeySync<'_> {
         Ok(differs.then_some(KeyConflict { theirs, ..conflict }))
     }
 
-    /// Given an upload here with the same bytes as MinIO's object, returns whether its metadata or
+    /// For a local upload with the same bytes as MinIO's object: returns whether its metadata or
     /// tags differ, or it lacks MinIO's encryption or lock.
     async fn has_other_attributes(&self, own: &Version, theirs: Option<&Version>) -> Result<bool> {
         let is_upload = !own.is_imported() && !own.is_delete_marker;

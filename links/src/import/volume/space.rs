@@ -22,7 +22,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// A tenth of the capacity stays free for clients, up to this limit.
 const MAX_HEADROOM: u64 = 20 << 30;
 
-/// The space of a storage policy.
+/// The free space and the capacity of a storage policy.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Room {
     /// The bytes of objects that still fit.
@@ -31,7 +31,8 @@ pub struct Room {
     pub capacity_bytes: u64,
 }
 
-/// Measures the space of the policy of this name. `None` if it can't be read now.
+/// Measures the space of the storage policy with the given name. Returns `None` if it can't be
+/// measured now.
 pub type RoomGauge = Box<dyn Fn(String) -> BoxFuture<'static, Option<Room>> + Send + Sync>;
 
 /// The space that the imports of this process are about to use.
@@ -78,7 +79,8 @@ impl Engine {
     }
 }
 
-/// The space for versions of this total size. Small ones are stored as copies, and each has a row.
+/// Estimates the space for `versions` versions with `bytes` in total. Small versions need more than
+/// their size because they are stored as full copies, and each version also has a metadata row.
 pub(super) fn needed_bytes(versions: u64, bytes: u64) -> u64 {
     let small = bytes.min(versions.saturating_mul(64 << 10));
     bytes
@@ -90,7 +92,8 @@ pub(super) fn needed_bytes(versions: u64, bytes: u64) -> u64 {
 pub(crate) struct Space {
     ledger: Arc<SpaceLedger>,
     policy: String,
-    /// A release frees space as it goes, so it may use half of the headroom and waits for other keys.
+    /// A release frees space as it goes. So it may use half of the headroom, and a key that does
+    /// not fit waits for the other keys.
     is_release: bool,
     room: tokio::sync::Mutex<Option<(Instant, Room)>>,
     for_buckets: Mutex<u64>,
@@ -136,7 +139,8 @@ impl Space {
             .saturating_sub(room.free_bytes)
     }
 
-    /// How much more space a copy of `bytes` needs, beside the other buckets that are being copied.
+    /// Returns how much more space a copy of `bytes` needs, given the reservations of the other
+    /// buckets that are being copied.
     pub(super) async fn shortfall_for(&self, bytes: u64) -> u64 {
         let (room, own) = (self.room().await, *self.for_buckets.lock());
         let others = self.ledger.reserved.lock().for_buckets - own;
@@ -182,9 +186,10 @@ impl Space {
 }
 
 impl SpaceLedger {
-    /// Reserves space for a copy that a client's request needs. The copy may use the headroom, but
-    /// as many bytes as it takes must stay free, up to the full headroom. The error is the number
-    /// of missing bytes. Returns `None` in a cluster's gateway, which can't measure free space.
+    /// Reserves space for a copy that a client's request needs. The copy may use part of the
+    /// headroom: only as much as its own size must stay free, and at most the full headroom. The
+    /// error is the number of missing bytes. Returns `None` in a cluster's gateway, which can't
+    /// measure free space.
     pub(crate) async fn reserve_for_client(
         self: &Arc<Self>,
         policy: &str,

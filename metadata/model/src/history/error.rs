@@ -24,7 +24,7 @@ pub enum HistoryError {
     /// A lock on the snapshot or window forbids the change.
     #[error("{what} is locked until {}, and no key can shorten a lock", time_text(*.until_ms))]
     Locked {
-        /// The snapshot or the window.
+        /// A description of the locked snapshot or window.
         what: String,
         /// When the lock ends.
         until_ms: u64,

@@ -74,7 +74,8 @@ pub struct HistoryEntry {
     /// The event.
     #[serde(flatten)]
     pub event: Event,
-    /// A point at which the object can be read and restored.
+    /// A past state of the bucket (a snapshot or a point in time) at which the object can be read
+    /// and restored.
     pub point: Option<String>,
     /// The id of the version or delete marker, while a versioned bucket has it.
     pub version_id: Option<String>,

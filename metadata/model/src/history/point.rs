@@ -10,7 +10,8 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 
 use crate::history::error::HistoryError;
 
-/// A snapshot's name: `a-z`, `0-9` and single hyphens, so that it fits into a bucket's alias.
+/// A snapshot's name: `a-z`, `0-9` and single hyphens. It must fit into an alias, the bucket name
+/// under which S3 clients read the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct SnapshotName(String);
@@ -90,8 +91,8 @@ pub enum Point {
     /// has the data of every object. It advances every few seconds, so S3 clients can read it only
     /// after it is saved as a named snapshot.
     SafeIn(Region),
-    /// A state in the history window, by the number of its cut. A key's history names these,
-    /// because not every cut is the newest at some whole second.
+    /// A consistent state (cut) in the history window, by its number. A key's history uses this
+    /// form, because a time in whole seconds can't select every cut.
     Cut(u64),
 }
 

@@ -7,7 +7,8 @@ use crate::history::snapshot::RestoreState;
 /// The newest restore of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// The point that is restored. Empty if each deleted key gets its last object back.
+    /// The snapshot or point in time that is restored. Empty if each deleted key gets its last
+    /// object back.
     pub point: String,
     /// Only keys with this prefix are restored.
     pub prefix: String,
@@ -17,8 +18,8 @@ pub struct Restore {
     pub is_s3_request: bool,
     /// Whether the objects that did not exist at that point are kept.
     pub keep_new: bool,
-    /// The state before the restore: a snapshot's name, or a point in the window. Restoring it
-    /// undoes the restore.
+    /// The bucket's state before the restore: a snapshot's name, or a point in the history window.
+    /// Restoring that state undoes the restore.
     pub undo_snapshot: String,
     /// Its state.
     pub state: RestoreState,

@@ -41,10 +41,10 @@ pub async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     Ok(())
 }
 
-/// Changes a policy: `policy.generation` is one more than that of the policy that was read.
+/// Changes a policy. `policy.generation` must be one more than the stored policy's generation.
 ///
 /// # Errors
-/// `NotFound`; `SourceChanged` if it was changed since.
+/// `NotFound`; `SourceChanged` if the policy was changed since the caller read it.
 #[command(shapes_new_bytes)]
 pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let now = locked(tx, &policy.name).await?;
@@ -107,7 +107,7 @@ pub async fn delete_policy(tx: &mut Tx<'_>, name: &str) -> Result<PolicyUse> {
     Ok(PolicyUse::None)
 }
 
-/// Reads a policy, as JSON.
+/// Returns the statement that reads a policy, as JSON.
 pub(crate) fn by_name(name: &str) -> Statement<'_> {
     Statement::new("SELECT detail FROM policies WHERE name = $1", values![name])
 }

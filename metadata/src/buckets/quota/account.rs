@@ -83,7 +83,7 @@ pub(crate) fn read_remaining_quota(row: &Row, first: usize) -> Result<RemainingQ
     })
 }
 
-/// Fails if `more` would exceed the account's quota. Reads the totals again, because this
+/// Fails if adding `more` would exceed the account's quota. Reads the totals again, because this
 /// transaction may have freed something since it read the bucket, such as the parts of an upload.
 pub(crate) async fn check(tx: &mut Tx<'_>, account: AccountId, more: Usage) -> Result<()> {
     let AccountUsage { quota, used } = account_usage(tx, account).await?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::error::Result;
 use crate::sql::{Tx, values};
 
-/// Folds up to `limit` deltas, and returns how many there were.
+/// Folds up to `limit` deltas whose number is at least `floor`, and returns how many there were.
 pub(crate) async fn fold_usage(tx: &mut Tx<'_>, floor: u64, limit: usize) -> Result<u64> {
     // Exactly the deleted rows are folded. A row that commits late is folded in a later call.
     let deltas = tx

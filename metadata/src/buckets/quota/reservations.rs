@@ -3,7 +3,8 @@
 //! A transaction can't see other uncommitted writes in the database, and there may be 64 of them on
 //! each connection. Without reservations, they could together exceed a quota by far.
 //!
-//! On PostgreSQL, concurrent writes can share one transaction as the *members* of a *set*.
+//! On PostgreSQL, concurrent writes can be batched into one transaction. Such a batch is called a
+//! *set*, and each write in it is a *member*.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -43,7 +43,7 @@ pub async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()
     Ok(())
 }
 
-/// Sets an account's limit, which is stored in the account's own row (see schema 13).
+/// Sets an account's limit, which is stored in the account's own row instead of in `rate_limits`.
 async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<()> {
     let sql =
         "UPDATE accounts SET requests_per_second = $2, bytes_per_second = $3 WHERE account_id = $1";

@@ -244,9 +244,9 @@ async fn put_marker(
     target: WriteTarget<'_>,
     current: &ExistingVersion,
 ) -> Result<()> {
-    // Mark this as a lifecycle marker, which is not replicated, only if the bucket sends or
-    // receives replicas. Other buckets may still be served by older releases, which don't know that
-    // mark.
+    // Flag the marker as made by lifecycle, which keeps it from being replicated. Do so only if the
+    // bucket sends or receives replicas: other buckets may still be served by older releases, which
+    // don't know that flag.
     let is_linked = target.bucket.mode.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
         provenance: is_linked.then_some(Provenance::Lifecycle),
